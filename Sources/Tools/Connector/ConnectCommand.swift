@@ -55,7 +55,8 @@ package struct ConnectCommand {
     private let directory: ConnectorDirectory
 
     private static func run(_ typed: ParsedCommand) throws {
-        let (values, words) = (typed.values, typed.arguments)
+        let values = typed.values
+        let words = typed.arguments
         let given = values.isSet("directory") ? ConnectorDirectory(path: StateDirectory.absolute(values.text("directory"))) : nil
         if values.bool("serve"), let given { return try ConnectorDaemon.run(given) }
         guard let name = words.first, ValidatedName(name) != nil, name != "root", words.count == (values.bool("remove") ? 1 : 2) else {

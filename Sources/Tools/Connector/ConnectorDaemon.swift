@@ -96,7 +96,8 @@ final class ConnectorDaemon: ProxyRouting {
             ?? GRPCChannel(
                 address: host, port: port, serverName: "127.0.0.1", isProbe: true, credentials: directory.credentials, login: state.login)
         channels[member] = channel
-        let (mailbox, bound) = (loop.mailbox, EventLoopBound(self))
+        let mailbox = loop.mailbox
+        let bound = EventLoopBound(self)
         Task {
             let result = await ConnectorDaemon.voters(of: channel)
             mailbox.post { bound.value.probed(member, result) }

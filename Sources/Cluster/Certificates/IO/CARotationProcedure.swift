@@ -438,7 +438,8 @@ private struct CARotationSteps: Sendable {
             return names.filter { !rotation.waived.contains($0) }.map { CARotation.Client(name: $0, address: "", age: 0) }
         }
         let applications = Applications(await operation.probeMembers(isDetailed: true), now: operation.runtime.now)
-        let (credentials, old) = (operation.record.credentials, try store.previousOperatorSerials())
+        let credentials = operation.record.credentials
+        let old = try store.previousOperatorSerials()
         let outdated = credentials.filter { old.contains($0.serial) && $0.notAfter > operation.runtime.now }
         let replaced = outdated.filter { one in
             credentials.contains {

@@ -79,7 +79,9 @@ extension ClusterCommand {
             throw OperationError(
                 .refused, text: "\(file.path) differs from the cluster about \(name). First: \(Remedy.apply.command(file: file.path))")
         }
-        let (caSet, key, kind) = (try ClusterCAs(directory, inventory), try PrivateKey.generate(), application?.kind ?? .generic)
+        let caSet = try ClusterCAs(directory, inventory)
+        let key = try PrivateKey.generate()
+        let kind = application?.kind ?? .generic
         let end = try caSet.issuer(.client).certificate.notAfter
         guard !values.isSet("lifetime") || seconds <= end - caSet.now else {
             throw OperationError(.usage, text: "--lifetime ends after the CA, which expires \(UTCTime.text(end))")

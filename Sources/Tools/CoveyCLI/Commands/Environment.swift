@@ -27,7 +27,8 @@ extension Subcommand {
 }
 
 private func handOutEndpoints(_ command: ClusterCommand, _ session: OperatorSession) async throws(OperationError) -> Int32 {
-    let (name, view) = (command.values.text("application"), await session.reader.observe(.full))
+    let name = command.values.text("application")
+    let view = await session.reader.observe(.full)
     _ = try session.membership(view)
     @Sendable func isCopiedByHand(_ credential: AgentPB.IssuedCertificate) -> Bool {
         credential.application == name && credential.connector.isEmpty

@@ -131,7 +131,8 @@ private struct StackedRestore {
         let founders = InitialMembers(token: "restored-\(id)", members: members.map { ($0.name, [$0.peerURL]) })
         guard let own = founders.member(named: member.name) else { unreachable("the list has this node's member") }
         let identity = WALMemberIdentity(member: own.id, cluster: founders.cluster)
-        let (staging, kept) = ("\(member.data)/.restore-\(id)", "\(member.data)/\(Self.keptPrefix)\(id)")
+        let staging = "\(member.data)/.restore-\(id)"
+        let kept = "\(member.data)/\(Self.keptPrefix)\(id)"
         if try !holds(identity, in: member.data) {
             if try knownRevision(member.state(), except: id) >= revision {
                 throw OperationError(.refused, text: "this node is past revision \(revision), so the ID is outdated. Run this without --id")

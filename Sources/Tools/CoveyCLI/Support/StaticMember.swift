@@ -121,7 +121,8 @@ struct StaticMember: Sendable {
         let loop = try EventLoop()
         let source = BlockingHTTPClient.origin(peerURL).map { SourceAddress($0.host) }
         let client = MemberHTTPClient(lazilyOn: loop, credentials("peer-"), from: source)
-        let (bound, mailbox) = (EventLoopBound(loop), loop.mailbox)
+        let bound = EventLoopBound(loop)
+        let mailbox = loop.mailbox
         let thread = BackgroundThread(name: "peer") { bound.value.run() }
         defer {
             mailbox.post {
