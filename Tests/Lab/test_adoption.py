@@ -9,6 +9,7 @@ import pytest
 from drills.adoption import ETCD, ETCD_DATA
 from drills.backups import enable_backups
 from drills.cluster import NAME, UNIT
+from drills.fleet import AGENT
 from drills.migration import migrate
 from drills.site import sh
 from drills.suites import ADOPTED, runs_on, under_load
@@ -144,4 +145,9 @@ def test_an_adopted_member_does_not_start_below_a_missing_mount(testbed, adopted
     assert host.property(ETCD, "AssertResult") == "no" and sh(host, f"ls {ETCD_DATA}") == ""
     until(lambda: "is not mounted" in host.run(["covey", "status"], check=False).stdout, 30, "the mount is not named", pause=1)
     sh(host, mount)
+    fleet.wait_status_healthy()
+    # The agent does not see the mount go and come back.
+    signal = f"systemctl kill --kill-who=main {AGENT} --signal"
+    sh(host, f"{signal} STOP; systemctl stop {ETCD}; umount {ETCD_DATA}; systemctl start {ETCD} || true; {mount}; {signal} CONT")
+    until(lambda: host.property(ETCD, "ActiveState") == "active", 30, "the member is not started", pause=1)
     fleet.wait_status_healthy()

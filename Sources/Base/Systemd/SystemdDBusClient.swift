@@ -153,9 +153,9 @@ package final class InhibitorLock {
         // A service keeps running when its file is deleted or masked.
         guard unit.hasSuffix(".service"), status.loadState == "loaded" || status.activeState != "inactive" else { return status }
         status.statusText = try text(path, service, "StatusText")
-        status.mainProcess = Int32(bitPattern: try number(path, service, "MainPID", "u"))
-        status.restarts = try number(path, service, "NRestarts", "u")
-        let code = Int32(bitPattern: try number(path, service, "ExecMainStatus", "i"))
+        status.mainProcess = Int32(truncatingIfNeeded: try number(path, service, "MainPID", "u"))
+        status.restarts = UInt32(try number(path, service, "NRestarts", "u"))
+        let code = Int32(truncatingIfNeeded: try number(path, service, "ExecMainStatus", "i"))
         // The status has the meaning that it has for waitid.
         let kind = code == 0 ? CLD_EXITED : Int(try number(path, service, "ExecMainCode", "i"))
         if kind == CLD_EXITED { status.exitStatus = code } else { status.exitSignal = code }
@@ -179,6 +179,12 @@ package final class InhibitorLock {
     package func hasBeenStarted(_ unit: String) throws(DBusError) -> Bool {
         guard let path = try loadedPath(of: unit) else { return false }
         return try number(path, "org.freedesktop.systemd1.Service", "ExecMainPID", "u") != 0
+    }
+
+    /// Whether the last attempt to start the unit was refused because of one of its assertions.
+    package func hasFailedAssertion(_ unit: String) throws(DBusError) -> Bool {
+        guard let path = try loadedPath(of: unit), try number(path, Self.unitInterface, "AssertResult", "b") == 0 else { return false }
+        return try number(path, Self.unitInterface, "AssertTimestampMonotonic", "t") != 0
     }
 
     /// False for a unit that is not in use.
@@ -232,12 +238,10 @@ package final class InhibitorLock {
         return unsafe String(cString: value)
     }
 
-    private func number(_ path: String, _ interface: String, _ name: String, _ kind: Unicode.Scalar) throws(DBusError)
-        -> UInt32
-    {
+    private func number(_ path: String, _ interface: String, _ name: String, _ kind: Unicode.Scalar) throws(DBusError) -> UInt64 {
         var error = unsafe sd_bus_error()
         defer { unsafe sd_bus_error_free(&error) }
-        var value: UInt32 = 0
+        var value: UInt64 = 0
         let result = unsafe sd_bus_get_property_trivial(
             bus, Service.systemd1.name, path, interface, name, &error, CChar(truncatingIfNeeded: kind.value), &value)
         guard result >= 0 else { throw unsafe failure(result, error, name) }

@@ -36,6 +36,8 @@ package protocol ServiceBackend: BackupWorkerBackend {
     func mounts() throws(SystemError) -> MountTable?
     /// Whether the server has been started since the host has booted.
     func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool
+    /// Whether the last start was refused because something that the unit requires, such as a mount, was missing.
+    func hasFailedAssertion(_ cluster: String) throws(SupervisorError) -> Bool
     /// The unit's files have changed.
     func reload() throws(SupervisorError)
     /// Throws if the supervisor could not start a process as it would start the server. Leaves nothing behind.
@@ -71,6 +73,7 @@ extension ServiceBackend {
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func mounts() throws(SystemError) -> MountTable? { nil }
     package func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool { true }
+    package func hasFailedAssertion(_ cluster: String) throws(SupervisorError) -> Bool { false }
     package func tryStart(_ cluster: String) throws(SupervisorError) {}
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}

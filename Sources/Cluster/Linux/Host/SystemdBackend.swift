@@ -74,6 +74,11 @@ package final class SystemdBackend: ServiceBackend {
         return try withBus { bus throws(DBusError) in try bus.hasBeenStarted(unit) }
     }
 
+    package func hasFailedAssertion(_ cluster: String) throws(SupervisorError) -> Bool {
+        let unit = try unit(cluster)
+        return try withBus { bus throws(DBusError) in try bus.hasFailedAssertion(unit) }
+    }
+
     package func reload() throws(SupervisorError) { try withBus { bus throws(DBusError) in try bus.reload() } }
 
     /// To stop the kubelet would stop more than a member.
