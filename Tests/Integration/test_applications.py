@@ -272,7 +272,7 @@ def test_a_member_stays_until_its_connector_has_found_the_successor(env, directo
     admit(cluster, app)
     app.process.wait_for("1 of 1")
     app.process.send(signal.SIGSTOP)
-    assert "n1 was not removed, because the connector of app" in cluster.operator.covey("member", "replace", "n1", "n2", "--yes", code=4)
+    assert "no other member reports the connector of app" in cluster.operator.covey("member", "replace", "n1", "n2", "--yes", code=4)
     app.process.send(signal.SIGCONT)
     cluster.operator.covey("op", "resume")
     app.wait_for_members(cluster.n2)
@@ -300,12 +300,10 @@ def test_etcd_is_unhealthy_until_the_restart_that_ends_a_connectors_access(env, 
         call(env, channel, "/etcdserverpb.KV/Put", key=b"/app/a")
         cluster.n3.kill()
         declare(cluster, staying)
-        cluster.operator.covey("apply", "--yes", "--soak=0s", code=4)
-        cluster.operator.covey("op", "abort", "--yes")
+        assert "n1, n2 KEEP" in cluster.operator.covey("apply", "--yes", "--soak=0s", code=4)
+        assert {"n1", "n2"} == {one["host"] for one in findings(cluster, "application.access")}
         cluster.n3.start()
         until(lambda: cluster.operator.covey("apply", "--yes", "--soak=0s", code=range(5)).code == 0, "n3 has not returned")
-        assert {"n1", "n2"} == {one["host"] for one in findings(cluster, "application.access")}
-        cluster.operator.covey("restart", "--soak=0s")
         with pytest.raises(grpc.RpcError):
             call(env, channel, "/etcdserverpb.KV/Put", key=b"/app/a")
     cluster.operator.wait_until_healthy()

@@ -279,7 +279,7 @@ def test_the_last_member_that_a_connector_reaches_is_not_removed_unasked(site, o
     for member in site.hosts[1:3]:
         member.drop(f"ip saddr {host.address} tcp dport 2379")
     site.wait_for_status("does not reach kv2, kv3")
-    assert re.search("CUTS OFF app on .*reaches no member that stays", site.run("covey member replace kv1 kv4", status=3))
+    assert re.search("CUTS OFF app on .*no member that stays reports", site.run("covey member replace kv1 kv4", status=3))
     site.hosts[1].heal()
     site.wait_for_status("does not reach kv3")
     site.hosts[2].heal()

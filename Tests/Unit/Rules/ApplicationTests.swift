@@ -23,9 +23,38 @@ import Testing
         return try #require(Applications(view, now: Fixture.now))
     }
 
+    private func viewWithConnector() throws -> ClusterView {
+        let entry = try #require(ConnectorEntry("v1:" + String(repeating: "A", count: 108)))
+        let spec =
+            "policy: {autoReplace: on, replaceAfter: 60s}\n  applications: {app: {write: [/app/], connectors: {web1: '\(entry.text)'}}}"
+        let document = try Fixture.document(spec: spec)
+        var connected = credential(knowing: [])
+        connected.connector = entry.id
+        return try Fixture.view(
+            of: Fixture.record {
+                $0.inventory = document
+                $0.target = document
+                $0.issued = [connected]
+            })
+    }
+
+    @Test func `a member that has not reported its clients may be the only one that a connector reaches`() throws {
+        var view = try viewWithConnector()
+        func dependents() -> [String]? { Applications(view, now: Fixture.now)?.connectors(reachingOnly: ["kv1"]) }
+        #expect(dependents() == ["app on web1"])
+        view.members["kv2"]?.clients = .init(knownSeconds: 3_600, entries: [])
+        #expect(dependents() == ["app on web1"])
+        view.members["kv1"]?.clients = .init(knownSeconds: 3_600, entries: [])
+        #expect(dependents() == [])
+        view.members["kv1"]?.clients = nil
+        view.members["kv2"]?.clients?.entries = [.init(serial: "1", isProbe: true)]
+        #expect(dependents() == [])
+    }
+
     @Test func `losing some endpoints is a note, and losing the last one is a loss`() throws {
         let known = try applications(credential())
-        let (partly, wholly) = (try Fixture.document([1, 4, 5]).inventory, try Fixture.document([4, 5, 6]).inventory)
+        let partly = try Fixture.document([1, 4, 5]).inventory
+        let wholly = try Fixture.document([4, 5, 6]).inventory
         #expect(known.losses(under: partly).isEmpty && known.notes(under: partly).first?.hasPrefix("app keeps 1 of its 3") == true)
         #expect(known.losses(under: wholly).map(\.key) == ["cut off app"])
         #expect(try applications(credential(daysLeft: -1)).losses(under: wholly).isEmpty)
@@ -52,7 +81,8 @@ import Testing
 
     @Test func `an expiry is announced a month ahead, until the application uses a successor`() throws {
         #expect(try applications(credential(daysLeft: 31)).symptoms.isEmpty)
-        let (old, new) = (credential(daysLeft: 29), credential(serial: "2"))
+        let old = credential(daysLeft: 29)
+        let new = credential(serial: "2")
         #expect(try applications(old).symptoms.map(\.code) == [.applicationExpiry])
         #expect(try applications(old, new).symptoms.map(\.code) == [.applicationExpiry])
         #expect(try applications(old, new, seen: [.init(serial: "2", name: "app")]).symptoms.isEmpty)
@@ -95,18 +125,7 @@ import Testing
     /// One that has failed together with the member may run on its host.
     @Test(arguments: [(Int64(0), true), (70, true), (600, false)])
     func `self-healing keeps the only member that a connector may reach`(age: Int64, isReplaced: Bool) throws {
-        let entry = try #require(ConnectorEntry("v1:" + String(repeating: "A", count: 108)))
-        let spec =
-            "policy: {autoReplace: on, replaceAfter: 60s}\n  applications: {app: {write: [/app/], connectors: {web1: '\(entry.text)'}}}"
-        let document = try Fixture.document(spec: spec)
-        var connected = credential(knowing: [])
-        connected.connector = entry.id
-        var view = try Fixture.view(
-            of: Fixture.record {
-                $0.inventory = document
-                $0.target = document
-                $0.issued = [connected]
-            })
+        var view = try viewWithConnector()
         for name in ["kv1", "kv2"] {
             view.members[name]?.clients = .init(knownSeconds: 3_600, entries: [.init(serial: "1", age: age, isProbe: true)])
         }

@@ -99,11 +99,18 @@ package struct Applications {
         }
     }
 
-    /// The connectors that reach some of these members, and no other.
+    /// Those that serve and should report their clients, but have not. Any connector may be among these clients.
+    private var silentMembers: Set<String> {
+        Set(view.members.filter { inventory.engine == .covey && $1.isHealthy && $1.clients == nil }.keys)
+    }
+
+    private func isCertified(_ connector: Application.Connector) -> Bool { valid.contains { $0.connector == connector.entry.id } }
+
+    /// The connectors that may reach some of these members, and are not known to reach another.
     package func connectors(reachingOnly hosts: Set<String>) -> [String] {
         connectors { one in
             let reached = members(reachedBy: one, within: Self.reconnectionTimeMax)
-            return !reached.isEmpty && reached.isSubset(of: hosts)
+            return reached.isEmpty ? isCertified(one) && !silentMembers.isDisjoint(with: hosts) : reached.isSubset(of: hosts)
         }
     }
 
@@ -111,7 +118,7 @@ package struct Applications {
     package func connectors(missingForMoreThan absence: Duration) -> [String] {
         guard !settledMembers.isEmpty else { return [] }
         let seconds = absence.components.seconds + 2 * Self.connectorTimeMax
-        return connectors { one in valid.contains { $0.connector == one.entry.id } && members(reachedBy: one, within: seconds).isEmpty }
+        return connectors { isCertified($0) && members(reachedBy: $0, within: seconds).isEmpty }
     }
 
     /// The application, and the host if it has a connector.
@@ -191,8 +198,9 @@ package struct Applications {
             }
         }
         let leaving = Set(inventory.voters.filter { !after.contains($0.clientURL) }.map(\.name))
-        if !settledMembers.isSubset(of: leaving) {
-            found += connectors(reachingOnly: leaving).map { ($0, "its connector reaches no member that stays. \(Self.adviceToOpenPorts)") }
+        if !settledMembers.union(silentMembers).isSubset(of: leaving) {
+            let text = "no member that stays reports its connector. \(Self.adviceToOpenPorts)"
+            found += connectors(reachingOnly: leaving).map { ($0, text) }
         }
         let staying = inventory.voters.filter { after.contains($0.clientURL) }.compactMap { reports[$0.name] }.flatMap(\.entries)
         for client in unlisted where client.age == 0 && !staying.contains(where: { $0.serial == client.serial }) {
@@ -385,14 +393,20 @@ package struct Applications {
         }
     }
 
-    /// etcd checks for revocation only in a handshake, and the restart that follows one may have been aborted.
-    private var survivingConnections: [Symptom] {
-        guard inventory.engine != .covey, record.openOperation == nil else { return [] }
-        return inventory.voters.compactMap { host in
+    /// etcd checks for revocation only in a handshake. These members have run since before one, and it names the application.
+    package var membersWithRevokedClients: [String: String] {
+        guard inventory.engine != .covey else { return [:] }
+        return view.members.compactMapValues { member in
             // It derives its start from the time of the boot, which is rounded.
-            guard let started = view.members[host.name]?.started,
-                let name = record.revoked.last(where: { $0.application != nil && $0.revoked > started + 2 })?.application
-            else { return nil }
+            member.started.flatMap { started in record.revoked.last { $0.application != nil && $0.revoked > started + 2 }?.application }
+        }
+    }
+
+    private var survivingConnections: [Symptom] {
+        guard record.openOperation == nil else { return [] }
+        let applications = membersWithRevokedClients
+        return inventory.voters.compactMap { host in
+            guard let name = applications[host.name] else { return nil }
             let text = "\(host.name) still serves any connections that \(name) has opened with a certificate that is now revoked"
             return Symptom(.applicationAccess, on: host.name, .degraded, text, [.restart(host: nil)])
         }

@@ -19,7 +19,6 @@ package struct ApplicationSteps: Sendable {
         let isCertified = try await ConnectorSteps(operation).certify()
         try await updateAccess()
         if hasRevoked { await reportMembersWithoutRevocations() }
-        if hasRevoked, operation.inventory.engine != .covey { try await endOpenConnections() }
         if isCertified { try await ConnectorSteps(operation).waitForCertificates() }
     }
 
@@ -34,7 +33,7 @@ package struct ApplicationSteps: Sendable {
             let dependent = applications?.connectors(reachingOnly: [host]).first { !operation.record.allows(.application($0, "")) }
             guard let dependent else { return }
             guard operation.runtime.monotonic < end else {
-                let text = "\(host) was not removed, because the connector of \(dependent) reaches no other member"
+                let text = "\(host) was not removed, because no other member reports the connector of \(dependent)"
                 throw OperationError(.stopped, text: "\(text). \(Applications.adviceToOpenPorts)")
             }
             try await operation.runtime.pause(.milliseconds(300), before: "removing \(host)")
@@ -74,13 +73,6 @@ package struct ApplicationSteps: Sendable {
             let start = Remedy.startAgent(host: host, unit: view.instance.unit)
             operation.console.log(host, "! if its member runs, it STILL ACCEPTS the revoked certificates until its agent is back: \(start)")
         }
-    }
-
-    private func endOpenConnections() async throws(OperationError) {
-        guard !operation.inventory.hosts.contains(where: \.isMonitoredOnly) else {
-            return operation.console.log("! etcd keeps the connections that are open. To end them, restart its members one by one")
-        }
-        try await MemberRestarter(operation).roll(Set(operation.voters), into: .unchanged)
     }
 }
 

@@ -398,6 +398,8 @@ package final class ApplyProcedure: Procedure {
             return phase { try await members.enableAuthentication() }
         case .configureApplications:
             return phase { try await ApplicationSteps(operation).configure() }
+        case .endRevokedConnections(let names):
+            return [.unlisted { try await MemberRestarter(operation).roll(Set(names), into: .unchanged) }]
         }
     }
 

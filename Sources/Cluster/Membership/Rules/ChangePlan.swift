@@ -45,6 +45,8 @@ package struct ChangePlan: Sendable, Equatable {
         case enableAuthentication
         /// Issues and revokes the applications' credentials, and gives them their users and roles.
         case configureApplications
+        /// Restarts these members one by one, because etcd checks for revocation only in a handshake.
+        case endRevokedConnections([String])
 
         package var text: String {
             switch self {
@@ -62,6 +64,7 @@ package struct ChangePlan: Sendable, Equatable {
             case .restart: "rolling restart of members whose settings have changed"
             case .enableAuthentication: "enable authentication"
             case .configureApplications: "configure the applications' access"
+            case .endRevokedConnections(let names): "restart \(names.joined(separator: ", ")) to end revoked connections"
             }
         }
     }

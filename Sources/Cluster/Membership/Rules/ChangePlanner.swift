@@ -84,21 +84,31 @@ package struct ChangePlanner {
         }
         guard let first else { return }
         plan.steps[first].losses += applications.losses(under: inventory)
-        plan.notes = applications.notes(under: inventory)
+        plan.notes += applications.notes(under: inventory)
     }
 
     private mutating func planApplications() throws(Refusal) {
         guard let record = view.record?.content, let applications = Applications(view, now: desired.now) else { return }
         let endsCredentials = !AgentPB.IssuedCertificate.ended(in: record, by: inventory).isEmpty
-        guard desired.certifiesConnectors || endsCredentials || applications.needsAccessChanges(for: inventory) else { return }
-        if inventory.applications.contains(where: \.kind.usesPassword), view.members.values.contains(where: \.runsEtcd34) {
-            throw Refusal(
-                "APPLICATIONS", "etcd 3.4 cannot be given the hash of a password", "Upgrade it, or create Patroni's user by hand.")
+        if desired.certifiesConnectors || endsCredentials || applications.needsAccessChanges(for: inventory) {
+            if inventory.applications.contains(where: \.kind.usesPassword), view.members.values.contains(where: \.runsEtcd34) {
+                throw Refusal(
+                    "APPLICATIONS", "etcd 3.4 cannot be given the hash of a password", "Upgrade it, or create Patroni's user by hand.")
+            }
+            if plan.kind == .nothing { plan.kind = .refresh }
+            append(.configureApplications)
         }
+        guard desired.mayRevoke, inventory.engine != .covey else { return }
+        let names = inventory.voters.map(\.name).filter { name in
+            view.members[name]?.isReachable == true && (endsCredentials || applications.membersWithRevokedClients[name] != nil)
+        }
+        guard !names.isEmpty else { return }
+        let kept = "\(names.joined(separator: ", ")) KEEP the connections that were opened with revoked certificates"
+        guard !inventory.hosts.contains(where: \.isMonitoredOnly) else { return plan.notes.append("\(kept). Restart them one by one") }
+        guard healthy.count == voters.count else { return plan.notes.append("\(kept). When all members serve, run: \(Remedy.apply)") }
         if plan.kind == .nothing { plan.kind = .refresh }
-        // etcd checks for revocation only in a handshake, so it is restarted.
-        let impact = endsCredentials && inventory.engine != .covey ? Impact.restarting(among: voters.count) : Impact()
-        append(.configureApplications, losses: impact.losses, tolerance: impact.tolerance.map { min($0, tolerance) })
+        let impact = Impact.restarting(among: voters.count)
+        append(.endRevokedConnections(names), losses: impact.losses, tolerance: impact.tolerance.map { min($0, tolerance) })
     }
 
     package static func checkPaths(_ inventory: Inventory, _ record: ClusterRecord?) throws(Refusal) {
