@@ -398,6 +398,7 @@ def test_draining_the_only_endpoint_is_announced(env, directory):
     app = Copied(cluster, "app")
     cluster.operator.covey("member", "add", "n2", "n3", "--yes")
     assert "CUTS OFF app" in cluster.operator.covey("host", "drain", "n1", code=3) and app.works("a")
+    assert "CUTS OFF app" in cluster.operator.covey("member", "rebuild", "n1", code=3)
     cluster.operator.covey("host", "drain", "n2")
 
 

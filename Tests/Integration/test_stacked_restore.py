@@ -129,6 +129,7 @@ def test_nodes_cannot_be_restored_differently(env, directory):
     assert "etcd.yaml.bak" in first.plan(plane.snapshot, "--members", plane.members, code=3)
     copy.unlink()
     assert "NOT LISTED: cp3" in first.plan(plane.snapshot, "--members", plane.members.rpartition(",")[0])
+    assert "CHECK THE URL of cp3" in first.plan(plane.snapshot, "--members", plane.members[:-1])
 
     command = command_for_nodes(first.plan(plane.snapshot, "--members", plane.members).stdout)
     shutil.move(plane.snapshot, directory + "/right.db")

@@ -161,6 +161,12 @@ package struct Applications {
         return reasons.map { .application($0.name, $0.text) }
     }
 
+    /// What applications lose while a voter does not serve. `period` says for how long.
+    package func losses(without host: String, _ period: String) -> [Loss] {
+        let names = dependingOn(host, missing: record.drained) + connectors(reachingOnly: [host])
+        return names.map { .application($0, "\(host) is its only endpoint, and does not serve \(period)") }
+    }
+
     private typealias Reasons = [(name: String, text: String)]
 
     private func removals(_ target: Inventory) -> Reasons {
@@ -316,9 +322,12 @@ package struct Applications {
     private var expiringCredentials: [Symptom] {
         newest.compactMap { credential in
             guard let name = credential.application, let state = expiry(credential.notBefore, credential.notAfter) else { return nil }
-            let remedies: [Remedy] =
-                credential.connector.isEmpty ? [.issueCertificate(application: name), .revokeCertificate(application: name)] : [.apply]
-            return Symptom(.applicationExpiry, .degraded, "the certificate of \(holder(of: credential)) \(state)", remedies)
+            let text = "the certificate of \(holder(of: credential)) \(state)"
+            guard credential.connector.isEmpty else {
+                return Symptom(.applicationExpiry, .degraded, "\(text). Only an operator with the CA keys can renew it", [.apply])
+            }
+            let remedies: [Remedy] = [.issueCertificate(application: name), .revokeCertificate(application: name)]
+            return Symptom(.applicationExpiry, .degraded, text, remedies)
         }
     }
 

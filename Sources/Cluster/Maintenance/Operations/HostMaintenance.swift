@@ -20,8 +20,7 @@ package struct HostDrain: Procedure {
         else {
             return proposal
         }
-        let names = applications.dependingOn(host, missing: view.record?.drained ?? []) + applications.connectors(reachingOnly: [host])
-        proposal.impact.losses += names.map { .application($0, "\(host) is its only endpoint, and stays stopped") }
+        proposal.impact.losses += applications.losses(without: host, "while it is drained")
         return proposal
     }
 

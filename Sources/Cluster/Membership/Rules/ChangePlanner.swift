@@ -84,6 +84,9 @@ package struct ChangePlanner {
         }
         guard let first else { return }
         plan.steps[first].losses += applications.losses(under: inventory)
+        for host in plan.leaving where plan.joining.contains(host) && view.members[host]?.isHealthy == true {
+            plan.steps[first].losses += applications.losses(without: host, "until its new member has caught up")
+        }
         plan.notes += applications.notes(under: inventory)
     }
 

@@ -112,12 +112,18 @@ private struct StackedRestore {
             state == nil
             ? "This node's member does not respond, so check that no node is missing. One that is would keep serving the old data."
             : omitted.isEmpty ? nil : "NOT LISTED: \(omitted). Stop etcd and the API server there, or they keep serving the old data."
+        let moved = (state?.members ?? []).compactMap { present in
+            members.first { $0.name == present.name && $0.peerURL != present.peerURL }.map {
+                "CHECK THE URL of \($0.name): you have given \($0.peerURL), but at present it is \(present.peerURL)."
+            }
+        }
+        let warnings = ([warning].compactMap(\.self) + moved).map { "  - \($0)\n" }.joined()
         if values.asJSON { TerminalOutput.json(["revision": .number(snapshot.revision), "id": .string(id), "command": .string(command)]) }
         TerminalOutput.data(
             """
             The control plane will be restored from \(path), which holds revision \(snapshot.revision), \(snapshot.records) records:
               - LOST: everything that was written after it. Each node keeps its old data in \(member.data).
-            \(LeaseNotice.text(snapshot.leasedKeys, areDropped: dropsLeases))\(warning.map { "  - \($0)\n" } ?? "")\
+            \(LeaseNotice.text(snapshot.leasedKeys, areDropped: dropsLeases))\(warnings)\
             Nothing was changed. Copy the snapshot to the same path on \(members.map(\.name).joined(separator: ", ")), and run on each:
               sudo \(command)
 
