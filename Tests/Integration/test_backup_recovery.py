@@ -230,6 +230,20 @@ def test_damage_in_a_target_is_noticed(env, directory):
     cluster.back_up()
 
 
+@pytest.mark.qualify("backups")
+def test_a_backup_that_was_due_during_an_outage_follows_it(env, directory):
+    cluster = BackedUpCluster(env, directory, schedule=(now() + datetime.timedelta(seconds=90)).strftime("%H:%M:%S"))
+    report = cluster.backup_host().root / "var/lib/covey-backup/main/report.json"
+    servers, earlier = cluster.server_pids().values(), set(cluster.target.glob("main/*/full/*.json"))
+    for pid in servers:
+        os.kill(pid, signal.SIGSTOP)
+    until(lambda: "is unreachable" in report.read_text(), "the backup has not failed", seconds=200)
+    for pid in servers:
+        os.kill(pid, signal.SIGCONT)
+    until(lambda: set(cluster.target.glob("main/*/full/*.json")) - earlier, "the backup is not repeated")
+    cluster.operator.wait_until_healthy()
+
+
 @pytest.mark.thorough
 def test_hostile_target_is_noticed_and_forges_nothing(env, directory):
     # A scheduled backup would prove that the other timeline below is not this cluster's successor.

@@ -64,8 +64,8 @@ package final class BackupRunner: Sendable {
         /// A separate thread for change segments, so that they need not wait for a full backup.
         let changes: BackupTargetThread
         let recorder: Mutex<ChangeRecorder?> = Mutex(nil)
-        /// When the target last failed. It is retried after `retrySeconds`.
-        let failedAt: Mutex<Int64> = Mutex(0)
+        /// From the last failure to the retry, in seconds since 1970.
+        let pause: Mutex<Range<Int64>?> = Mutex(nil)
         /// The newest backup that a restore could start from, and its changes.
         let chain: Mutex<RestoreChain?> = Mutex(nil)
         let maintainer: TargetMaintainer
@@ -87,6 +87,8 @@ package final class BackupRunner: Sendable {
     private static let rereadBytesPerSecond: Int64 = 32 << 10
     /// A target that failed is tried again after this long, or when the next backup is due.
     private static let retrySeconds: Int64 = 300
+    /// For an attempt that fails before it copies anything, as when the member is restarted at the scheduled time.
+    private static let earlyRetrySeconds: Int64 = 10
 
     /// Creates the runner. `log` writes a line to the system journal.
     package static func start(_ settings: Settings, log: @escaping @Sendable (String) -> Void) async throws(ArchiveError) -> BackupRunner {
@@ -373,7 +375,7 @@ package final class BackupRunner: Sendable {
                 // The recorder reports a target that fails, and a newer backup may have replaced this one meanwhile.
                 guard error.isDamage, place.chain.withLock({ $0?.base.name }) == base.name else { continue }
                 report(damage: ["\(error)"], place)
-                place.failedAt.withLock { $0 = now }
+                place.pause.withLock { $0 = now..<now + Self.retrySeconds }
                 reportFile.update(place.name) { $0.taken = nil }
             }
         }
@@ -386,9 +388,8 @@ package final class BackupRunner: Sendable {
 
     private func isDue(_ place: TargetState) -> Bool {
         let now = Self.now.seconds
-        let failedAt = place.failedAt.withLock { $0 }
         let last = settings.backup.schedule.last(until: now)
-        if failedAt > 0 && now < failedAt + Self.retrySeconds && (last ?? 0) <= failedAt { return false }
+        if let pause = place.pause.withLock({ $0 }), pause.contains(now), (last ?? 0) <= pause.lowerBound { return false }
         guard let taken = reportFile.targetReport(place.name).taken, !BackupHealth.isOfWrongClock(taken.taken, now: Self.now) else {
             return true
         }
@@ -443,7 +444,9 @@ package final class BackupRunner: Sendable {
         let staged: StagedSnapshot
         let verifier: VoterHashVerifier
         do throws(ArchiveError) { (staged, verifier) = try await stage(copy) } catch {
-            for place in due { failed(place, error) }
+            // Only a copy that was begun has a reservation.
+            let seconds = copy.reservation.withLock { $0 == nil } ? Self.earlyRetrySeconds : Self.retrySeconds
+            for place in due { failed(place, error, retryingIn: seconds) }
             return reportPhase()
         }
         let testRestore = TestRestore(binary: settings.binary, directory: settings.directory + "/trial")
@@ -566,7 +569,7 @@ package final class BackupRunner: Sendable {
             if let problem { throw .failed("backup \(manifest.name.short) is suspect: \(problem)") }
         } catch { return failed(place, error) }
         let verified = manifest
-        place.failedAt.withLock { $0 = 0 }
+        place.pause.withLock { $0 = nil }
         place.recorder.withLock { $0 }?.closeGap(with: verified)
         place.chain.withLock { $0 = RestoreChain(.newest, base: verified, runs: []) }
         reportFile.update(place.name) { target in
@@ -581,9 +584,10 @@ package final class BackupRunner: Sendable {
                 + "\(verified.facts.keys) keys, \(verified.stored.bytes) bytes")
     }
 
-    private func failed(_ place: TargetState, _ error: ArchiveError) {
+    private func failed(_ place: TargetState, _ error: ArchiveError, retryingIn seconds: Int64 = retrySeconds) {
         let text = "\(error)"
-        place.failedAt.withLock { $0 = Self.now.seconds }
+        let now = Self.now.seconds
+        place.pause.withLock { $0 = now..<now + seconds }
         reportFile.update(place.name) { ($0.failure, $0.failures) = (text, $0.failures + 1) }
         log("backup of \(settings.cluster) to \(place.name) failed: \(text)")
     }
