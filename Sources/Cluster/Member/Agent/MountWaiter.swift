@@ -4,13 +4,14 @@ import Host
 import Rules
 
 struct MountWaiter: Controller {
-    private enum State {
+    private enum State: Equatable {
         case unknown, waiting
-        /// A member that was stopped by hand stays down.
-        case mounted
-        /// An assertion has failed, and the start was repeated. If it fails again, the cause is not a mount.
-        case retried
+        /// With the number of successive rounds that have found a failed assertion. A member that was stopped by hand stays down.
+        case mounted(failures: Int)
     }
+
+    /// An assertion that keeps failing is not one of a mount.
+    private static let failuresMax = 3
 
     private let agent: HostActor
     private var state = State.unknown
@@ -23,11 +24,15 @@ struct MountWaiter: Controller {
             return machine.fileErrors.reporting(else: state) {
                 guard try DataMounts(machine).problem(machine.inventory) == nil else { return .waiting }
                 try DataMounts(machine).remember()
-                // The mount may have arrived before the agent has started, or have been missing only between two rounds.
-                let hasMissedBoot = try state == .unknown && !machine.backend.hasBeenStarted(machine.cluster)
-                let hasFailed = try machine.backend.hasFailedAssertion(machine.cluster)
-                if state == .waiting || hasMissedBoot || hasFailed && state != .retried { host.startWaitingServer() }
-                return hasFailed ? .retried : .mounted
+                guard case .mounted(let failures) = state else {
+                    // The mount may have arrived before the agent has started.
+                    if try state == .waiting || !machine.backend.hasBeenStarted(machine.cluster) { host.startWaitingServer() }
+                    return .mounted(failures: 0)
+                }
+                // It may have been missing only between two rounds.
+                guard try machine.backend.hasFailedAssertion(machine.cluster) else { return .mounted(failures: 0) }
+                if failures < Self.failuresMax { host.startWaitingServer() }
+                return .mounted(failures: failures + 1)
             }
         }
         return .seconds(state == .waiting ? 1 : 3)
