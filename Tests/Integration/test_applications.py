@@ -111,6 +111,14 @@ def admit(cluster, *connectors, **more):
         one.process.wait_for("leads to")
 
 
+def create_ca(path, *extensions):
+    ca = Credentials.at(path)
+    options = [word for one in ("keyUsage=keyCertSign,cRLSign", *extensions) for word in ("-addext", one)]
+    openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "3000",
+            "-subj", "/CN=" + os.path.basename(path), "-keyout", ca.key, "-out", ca.certificate, *options)
+    return ca
+
+
 def findings(cluster, code):
     return [finding for finding in cluster.operator.status()["findings"] if finding["code"] == code]
 
@@ -253,6 +261,19 @@ def test_each_application_has_only_its_own_access_until_it_is_removed(env, direc
     assert "authentication failed" in first.run("covey", "ctl", "get", "/shop/", variables=former, code=range(1, 256))
     assert "app" not in cluster.operator.ctl("user", "list").stdout.split()
     cluster.operator.wait_until_healthy()
+
+
+@pytest.mark.parametrize("kind, extensions", [
+    ("covey", []), pytest.param("etcd35", [], marks=long),
+    pytest.param("covey", ["nameConstraints=permitted;IP:127.0.0.0/255.0.0.0"], marks=long)])
+def test_no_client_is_a_peer_although_both_have_the_same_ca(env, directory, kind, extensions):
+    ca = create_ca(f"{directory}/own", *extensions)
+    mode = "{mode: files, certificate: %s, key: {file: %s}}" % (ca.certificate, ca.key)
+    cluster = Deployment(env, directory, voters=1, tls=f"{{clientCA: {mode}, peerCA: {mode}}}", server=server_setting(env, kind)).bootstrap()
+    app = Connected(cluster, "app")
+    admit(cluster, app)
+    for client in (app, Copied(cluster, "hand"), cluster.operator):
+        assert cluster.n1.accepts("client", client.client_credentials()) and not cluster.n1.accepts("peer", client.client_credentials())
 
 
 def test_a_clock_that_is_ahead_issues_no_certificate(env, directory):
@@ -459,12 +480,6 @@ def test_a_rotation_waits_for_an_idle_application(env, directory):
 
 @long
 def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
-    def create(name):
-        ca = Credentials.at(f"{directory}/{name}")
-        openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "3000", "-subj", "/CN=" + name,
-                "-keyout", ca.key, "-out", ca.certificate, "-addext", "keyUsage=keyCertSign,cRLSign")
-        return ca
-
     def put(*bundle):
         own.certificate.write_text("".join(ca.certificate.read_text() for ca in bundle))
         shutil.copy(bundle[0].key, own.key)
@@ -473,7 +488,7 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
         put(*bundle)
         return cluster.operator.covey("certs", "renew", *options, code=code)
 
-    old, new, unknown = create("old"), create("new"), create("unknown")
+    old, new, unknown = (create_ca(f"{directory}/{name}") for name in ("old", "new", "unknown"))
     own = old.copy(f"{directory}/own")
     tls = "{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key)
     cluster = Deployment(env, directory, voters=1, tls=tls).bootstrap()

@@ -152,13 +152,14 @@ package final class PeerTransport {
         let session = tls.makeServerSession()
         let remote = Socket.peer(descriptor)?.host ?? ""
         server.add(
-            descriptor, tls: session, httpOnly: isPlain,
-            admission: settings.skipsAddressCheck ? nil : { [weak self] _, decide in self?.admit(session, remote, decide) })
+            descriptor, tls: session, httpOnly: isPlain, admission: { [weak self] _, decide in self?.admit(session, remote, decide) })
     }
 
     /// Checks that a peer's certificate matches the address from which it connects. DNS names in it are resolved on another thread.
     private func admit(_ session: TLSSession, _ remote: String, _ decide: @escaping (Bool) -> Void) {
         guard let peer = session.peer() else { return decide(true) }
+        // That address marks the certificates that Covey issues to clients.
+        if settings.skipsAddressCheck, peer.ipAddresses != [[0, 0, 0, 0]] || !peer.dnsNames.isEmpty { return decide(true) }
         let judged: (Bool) -> Void = { [weak self] isAccepted in
             if !isAccepted {
                 let why = PeerAddressCheck.refusal(peer, remoteHost: remote)

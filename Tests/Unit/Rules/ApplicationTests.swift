@@ -137,6 +137,22 @@ import Testing
         #expect("\(decisions)".contains("connector of app on web1") != isReplaced)
     }
 
+    @Test func `etcd behind NAT is reported if its peers trust the clients' CA`() throws {
+        let document = try Fixture.document(spec: "server: {engine: etcd, binary: /usr/bin/etcd}")
+        var view = try Fixture.view(
+            of: Fixture.record {
+                $0.inventory = document
+                $0.target = document
+                $0.issued = [credential()]
+            })
+        for (name, peerCA, isBehindNAT) in [("kv1", "one", true), ("kv2", "one", false), ("kv3", "other", true)] {
+            view.agents[name]?.clientTrustDigests = ["one"]
+            view.agents[name]?.peerTrustDigests = [peerCA]
+            view.agents[name]?.isBehindNat = isBehindNAT
+        }
+        #expect(Applications(view, now: Fixture.now)?.symptoms.map(\.host) == ["kv1"])
+    }
+
     @Test func `with etcd, no application is named like a host`() throws {
         let applications = "applications: {kv1: {write: [/app/]}}"
         _ = try Fixture.document(spec: applications)

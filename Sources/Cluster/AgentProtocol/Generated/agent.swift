@@ -2507,6 +2507,7 @@ package enum AgentPB {
         package var auditHead: String = ""
         package var auditDamage: String = ""
         package var targetRecords: [AgentPB.SignedRecord] = []
+        package var isBehindNat: Bool = false
 
         package init() {}
         package init(
@@ -2522,7 +2523,7 @@ package enum AgentPB {
             releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false,
             isRecordDamaged: Bool = false, hearsCoordinator: Bool = false, unreachableAgents: [String] = [], hasJustStarted: Bool = false,
             unreachableClientPorts: [String] = [], unreachablePeerPorts: [String] = [], auditCount: UInt64 = 0, auditHead: String = "",
-            auditDamage: String = "", targetRecords: [AgentPB.SignedRecord] = []
+            auditDamage: String = "", targetRecords: [AgentPB.SignedRecord] = [], isBehindNat: Bool = false
         ) {
             self.host = host
             self.address = address
@@ -2570,6 +2571,7 @@ package enum AgentPB {
             self.auditHead = auditHead
             self.auditDamage = auditDamage
             self.targetRecords = targetRecords
+            self.isBehindNat = isBehindNat
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2621,12 +2623,14 @@ package enum AgentPB {
                 case 51: try reader.read(&auditHead)
                 case 52: try reader.read(&auditDamage)
                 case 53: try reader.read(&targetRecords)
+                case 54: try reader.read(&isBehindNat)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(54, isBehindNat)
             writer.field(53, targetRecords)
             writer.field(52, auditDamage)
             writer.field(51, auditHead)
@@ -2724,6 +2728,7 @@ package enum AgentPB {
                 FieldDescriptor(51, "audit_head", .string),
                 FieldDescriptor(52, "audit_damage", .string),
                 FieldDescriptor(53, "target_records", .message({ AgentPB.SignedRecord.descriptor }), .repeated),
+                FieldDescriptor(54, "is_behind_nat", .bool),
             ])
     }
 

@@ -41,6 +41,7 @@ package struct ApplicationCertificates {
             validitySeconds: min(seconds ?? left, left))
         template.setUnits(uid: cas.inventory.uid)
         if !passwordHash.isEmpty { template.units.append("application:" + name) }
+        try template.excludeFromPeerPorts(issuer: issuer)
         let leaf = try issuer.issue(template, for: key)
         var credential = AgentPB.IssuedCertificate(leaf, by: .client, owner: owner)
         credential.notBefore = leaf.notBefore

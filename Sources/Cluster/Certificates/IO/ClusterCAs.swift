@@ -176,6 +176,7 @@ package struct ClusterCAs: Sendable {
                 commonName: name, organizations: [inventory.name], usages: [.client], now: now, validitySeconds: seconds)
             profile.setUnits(uid: inventory.uid)
             profile.backdate(for: kind)
+            if kind == .client { try profile.excludeFromPeerPorts(issuer: ca) }
             let leaf = try ca.issue(profile, for: key)
             try recordIssued(
                 leaf, kind, OperatorCertificateGrant.owner(granted ?? OperatorCertificateGrant.root), hasCAKeys: kind == .agent)

@@ -119,6 +119,7 @@ package struct OperatorCertificateGrant: Equatable {
                 commonName: commonName, organizations: [cluster], usages: [.client], now: caSet.now, validitySeconds: seconds)
             profile.setUnits(uid: caSet.inventory.uid)
             profile.backdate(for: role)
+            if role == .client { try profile.excludeFromPeerPorts(issuer: ca) }
             return String(decoding: try ca.issue(profile, for: csr).pem, as: UTF8.self)
         }
         (name, self.cluster) = (request.name, cluster)

@@ -176,6 +176,7 @@ package final class ManagedHost {
         }
         if let finding = HealthFinding(fileErrors: errors.recent) { seen.problems.append(finding.check) }
         seen.wallClock = Int64(clamping: machine.runtime.wall)
+        seen.isBehindNat = machine.host.listenAddress != nil
         return seen
     }
 

@@ -296,7 +296,7 @@ package struct Applications {
     var symptoms: [Symptom] {
         var found =
             expiringCredentials + expiringConnections + unfetchedCertificates + unusedSuccessors + shrunkenEndpoints + connectorProblems
-        found += missingUsers + distrustedCredentials + unconfirmedRevocations + survivingConnections
+        found += missingUsers + distrustedCredentials + unconfirmedRevocations + survivingConnections + openPeerPorts
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
@@ -418,6 +418,18 @@ package struct Applications {
             guard let name = applications[host.name] else { return nil }
             let text = "\(host.name) still serves any connections that \(name) has opened with a certificate that is now revoked"
             return Symptom(.applicationAccess, on: host.name, .degraded, text, [.restart(host: nil)])
+        }
+    }
+
+    /// With one CA for both ports, only the comparison of addresses keeps a client from acting as a member.
+    private var openPeerPorts: [Symptom] {
+        guard inventory.engine != .covey, !valid.isEmpty else { return [] }
+        return inventory.voters.compactMap { host in
+            guard let agent = view.agents[host.name], agent.isBehindNat,
+                agent.clientTrustDigests.contains(where: agent.peerTrustDigests.contains)
+            else { return nil }
+            let text = "any application can act as a peer of \(host.name), and write every key, because behind NAT etcd checks only the CA"
+            return Symptom(.applicationAccess, on: host.name, .degraded, "\(text). Give peers their own: docs/how-to/use-your-own-ca.md")
         }
     }
 
