@@ -500,8 +500,10 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     until(lambda: app.files()[0].read_text().count("BEGIN") == 2, "the connector lacks the new CA")
     assert "CUTS OFF hand: it was not given the new CA" in renew(new, old, code=3) and copy.works("a")
     copy.renew()
-    for bundle in ((new, old), (new,)):
-        renew(*bundle)
+    plan = renew(new, old, code=3)
+    assert all(f"CUTS OFF {name}: unless it was RESTARTED" in plan for name in ("app", "hand"))
+    for bundle, options in (((new, old), ["--yes"]), ((new,), [])):
+        renew(*bundle, options=options)
         assert copy.works("a")
     until(lambda: app.works("a"), "the connector has not followed")
 

@@ -256,6 +256,12 @@ package struct Applications {
 
     /// What applications lose if the members get certificates from this CA of the user's, and trust only these CAs.
     package func losses(ifIssuedBy ca: String, trusting trusted: [String]) -> [Loss] {
+        // The first CA of a bundle issues. Covey cannot cross-certify the user's CAs, nor see which ones an application has read.
+        let isSwitch = inventory.voters.contains { view.agents[$0.name]?.clientTrustDigests.first.map { $0 != ca } == true }
+        func restart(_ name: String) -> Loss? {
+            guard isSwitch, !inventory.applications.contains(where: { $0.name == name && $0.kind == .patroni }) else { return nil }
+            return .application(name, "unless it was RESTARTED after it got the new CA. Most clients read CAs only at their start")
+        }
         let copies = newest.compactMap { credential -> Loss? in
             guard let name = credential.application, let issuer = credential.cas.first, credential.notAfter > now, isTrusted(issuer) else {
                 return nil
@@ -264,10 +270,11 @@ package struct Applications {
             guard trusted.contains(issuer) else {
                 return .application(name, "its certificate is from a CA that leaves the bundle. First run \(renew)")
             }
-            return credential.cas.contains(ca) ? nil : .application(name, "it was not given the new CA. First run \(renew)")
+            return credential.cas.contains(ca) ? restart(name) : .application(name, "it was not given the new CA. First run \(renew)")
         }
         // A connector takes a new CA only with the signature of one that it has.
-        let connected = isTrusted(ca) ? [] : inventory.applications.filter { !$0.connectors.isEmpty }.map(\.name)
+        let connected = inventory.applications.filter { !$0.connectors.isEmpty }.map(\.name)
+        guard !isTrusted(ca) else { return copies + connected.compactMap(restart).filter { !copies.map(\.key).contains($0.key) } }
         let reason = "they cannot verify the new CA. Afterwards, run on their hosts, and apply the new entries"
         return copies + connected.map { .application("the connectors of \($0)", "\(reason): \(Remedy.connect(application: $0))") }
     }
