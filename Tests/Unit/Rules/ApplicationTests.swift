@@ -46,7 +46,9 @@ import Testing
         #expect(dependents() == ["app on web1"])
         view.members["kv1"]?.clients = .init(knownSeconds: 3_600, entries: [])
         #expect(dependents() == [])
-        view.members["kv1"]?.clients = nil
+        view.members["kv1"] = MemberView(health: .unknown("its agent is down"))
+        view.members["kv2"]?.peers = Set(view.raftVoters)
+        #expect(dependents() == ["app on web1"])
         view.members["kv2"]?.clients?.entries = [.init(serial: "1", isProbe: true)]
         #expect(dependents() == [])
     }

@@ -99,9 +99,15 @@ package struct Applications {
         }
     }
 
-    /// Those that serve and should report their clients, but have not. Any connector may be among these clients.
+    /// Those that run and should report their clients, but have not. Any connector may be among these clients.
     private var silentMembers: Set<String> {
-        Set(view.members.filter { inventory.engine == .covey && $1.isHealthy && $1.clients == nil }.keys)
+        guard inventory.engine == .covey else { return [] }
+        // Of a member without its agent, only its peers may know.
+        let connected = Set(view.members.values.flatMap { $0.peers ?? [] })
+        let running = (record.activeMembership?.voters ?? []).filter {
+            view.members[$0.name]?.isReachable == true || connected.contains($0.memberID)
+        }
+        return Set(running.map(\.name)).subtracting(reports.keys)
     }
 
     private func isCertified(_ connector: Application.Connector) -> Bool { valid.contains { $0.connector == connector.entry.id } }
@@ -466,7 +472,7 @@ package struct Applications {
                 let missing = settledMembers.subtracting(members(reachedBy: connector)).sorted()
                 guard !missing.isEmpty else { return nil }
                 let check = Remedy.checkConnector(application: application.name, host: connector.name)
-                if isConnected(connector) {
+                if isConnected(connector) || !silentMembers.isEmpty {
                     let isFragile = inventory.voters.count - missing.count <= inventory.tolerance
                     let text = "\(name) does not reach \(missing.joined(separator: ", ")). \(Self.adviceToOpenPorts)"
                     return Symptom(.connector, isFragile ? .degraded : .healthy, text, [check])
