@@ -276,6 +276,20 @@ def test_no_client_is_a_peer_although_both_have_the_same_ca(env, directory, kind
         assert cluster.n1.accepts("client", client.client_credentials()) and not cluster.n1.accepts("peer", client.client_credentials())
 
 
+@pytest.mark.parametrize("kind", ENGINES)
+def test_a_watch_ends_with_its_prefix(env, directory, kind):
+    cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION, server=server_setting(env, kind)).bootstrap()
+    app = Connected(cluster, "app")
+    admit(cluster, app)
+    with app.channel() as channel:
+        responses = watch(env, channel, b"/app/a")
+        declare(cluster, app, write=["/other/"])
+        cluster.operator.covey("apply", "--soak=0s", "--yes")
+        cluster.operator.ctl("put", "/app/a", "secret")
+        with contextlib.suppress(grpc.RpcError):
+            assert not next(responses).events
+
+
 def test_a_clock_that_is_ahead_issues_no_certificate(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app = Connected(cluster, "app")

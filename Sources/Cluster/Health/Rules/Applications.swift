@@ -46,6 +46,13 @@ package struct Applications {
         return access.map { !$0.changes(to: wanted).isEmpty } ?? (wanted != AgentPB.Access(of: record, under: inventory))
     }
 
+    package func losesPrefixes(under target: Inventory) -> Bool {
+        view.members.values.contains(where: \.isAuthenticationEnabled)
+            && inventory.applications.contains { old in
+                target.applications.contains { $0.name == old.name && !old.prefixes(lostIn: $0).isEmpty }
+            }
+    }
+
     // MARK: What was handed out, and what is seen
 
     private var valid: [Credential] { record.credentials.filter { $0.notAfter > now } }

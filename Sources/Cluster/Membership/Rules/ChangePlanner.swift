@@ -102,13 +102,17 @@ package struct ChangePlanner {
             append(.configureApplications)
         }
         guard desired.mayRevoke, inventory.engine != .covey else { return }
+        // etcd also keeps a watch whose permission has ended.
+        let endsAccess = endsCredentials || applications.losesPrefixes(under: inventory)
         let names = inventory.voters.map(\.name).filter { name in
-            view.members[name]?.isReachable == true && (endsCredentials || applications.membersWithRevokedClients[name] != nil)
+            view.members[name]?.isReachable == true && (endsAccess || applications.membersWithRevokedClients[name] != nil)
         }
         guard !names.isEmpty else { return }
-        let kept = "\(names.joined(separator: ", ")) KEEP the connections that were opened with revoked certificates"
+        let kept = "\(names.joined(separator: ", ")) KEEP the connections and watches of those whose access has ended"
         guard !inventory.hosts.contains(where: \.isMonitoredOnly) else { return plan.notes.append("\(kept). Restart them one by one") }
-        guard healthy.count == voters.count else { return plan.notes.append("\(kept). When all members serve, run: \(Remedy.apply)") }
+        guard healthy.count == voters.count else {
+            return plan.notes.append("\(kept). When all members serve, run: \(Remedy.restart(host: nil))")
+        }
         if plan.kind == .nothing { plan.kind = .refresh }
         let impact = Impact.restarting(among: voters.count)
         append(.endRevokedConnections(names), losses: impact.losses, tolerance: impact.tolerance.map { min($0, tolerance) })
