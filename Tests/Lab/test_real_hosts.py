@@ -252,6 +252,9 @@ def test_a_connector_survives_a_reboot_and_is_removed(site, options):
     process = host.property(unit, "MainPID")
     assert sh(host, connect) == done.stdout and host.property(unit, "MainPID") == process
     assert re.search(r"CapEff:\s0+\n", sh(host, f"cat /proc/{process}/status")) and host.property(unit, "User") == "app"
+    # As if another connector of the host had been upgraded first.
+    sh(host, f"path=$(readlink /proc/{process}/exe); cp $path $path.new; mv $path.new $path; {connect}")
+    assert host.property(unit, "MainPID") != process
     # Like Patroni, which releases its lock when it stops.
     sh(host, f"cat > /root/stop <<'END'\n{done.stdout}etcdctl put /app/stopping 1 && etcdctl put /app/stopped yes\nEND")
     sh(host, "systemd-run --remain-after-exit -p After=network.target -p 'ExecStop=/bin/sh /root/stop' true")

@@ -50,9 +50,9 @@ struct ConnectorUnit {
     func install(_ state: AgentPB.ConnectorState, isChanged: Bool) throws {
         if SystemAccount.ids(user) == nil { try Self.run("systemd-sysusers", "--inline", "u \(user) - \"Covey connector\"") }
         guard let owner = SystemAccount.ids(user) else { throw OperationError(text: "the user \(user) could not be created") }
-        let (binary, isNewBinary) = try installBinary()
+        let binary = try installBinary()
         let text = Array(UnitFiles.connector(of: application, user: user, binary: binary, directory: directory.path).utf8)
-        if try isChanged || isNewBinary || FileSystem.readIfExists(path) != text {
+        if try isChanged || FileSystem.readIfExists(path) != text || !runs(binary) {
             if try FileSystem.exists(path) { try Self.run("systemctl", "stop", name) }
             try FileSystem.makeDirectories(ConnectorDirectory.parent, mode: 0o755)
             try FileSystem.makeDirectories(directory.path)
@@ -76,16 +76,22 @@ struct ConnectorUnit {
         TerminalOutput.data("The connector of \(application) is removed. Delete its entry from the inventory too.\n")
     }
 
-    private func installBinary() throws -> (path: String, isNew: Bool) {
+    /// False if the file has been replaced since the unit was started, perhaps by a package or for another connector.
+    private func runs(_ binary: String) throws -> Bool {
+        let output = try PipedProcess.run(["systemctl", "show", "--property=MainPID", "--value", name], input: []).output
+        let process = String(decoding: output.prefix { $0 != UInt8(ascii: "\n") }, as: UTF8.self)
+        return try FileSystem.exists("/proc/\(process)/exe") && FileSystem.linkTarget("/proc/\(process)/exe") == binary
+    }
+
+    private func installBinary() throws -> String {
         let own = try FileSystem.linkTarget("/proc/self/exe")
-        if InstallationLayout.allCases.map(\.binary).contains(own) { return (own, false) }
+        if InstallationLayout.allCases.map(\.binary).contains(own) { return own }
         let content = try FileSystem.read(own, bytesMax: 1 << 30)
-        if try FileSystem.exists(Self.copyOfBinary), try FileSystem.read(Self.copyOfBinary, bytesMax: 1 << 30) == content {
-            return (Self.copyOfBinary, false)
+        if try !FileSystem.exists(Self.copyOfBinary) || FileSystem.read(Self.copyOfBinary, bytesMax: 1 << 30) != content {
+            try FileSystem.makeDirectories(FileSystem.parent(of: Self.copyOfBinary), mode: 0o755)
+            try FileSystem.write(content, to: Self.copyOfBinary, mode: 0o755)
         }
-        try FileSystem.makeDirectories(FileSystem.parent(of: Self.copyOfBinary), mode: 0o755)
-        try FileSystem.write(content, to: Self.copyOfBinary, mode: 0o755)
-        return (Self.copyOfBinary, true)
+        return Self.copyOfBinary
     }
 
     private static func load(_ directory: ConnectorDirectory) throws -> AgentPB.ConnectorState? {
