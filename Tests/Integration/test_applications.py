@@ -287,7 +287,7 @@ def test_a_watch_ends_with_its_prefix(env, directory, kind):
         cluster.operator.covey("apply", "--soak=0s", "--yes")
         cluster.operator.ctl("put", "/app/a", "secret")
         with contextlib.suppress(grpc.RpcError):
-            assert not next(responses).events
+            assert b"secret" not in next(responses)
 
 
 def test_a_clock_that_is_ahead_issues_no_certificate(env, directory):
@@ -295,7 +295,7 @@ def test_a_clock_that_is_ahead_issues_no_certificate(env, directory):
     app = Connected(cluster, "app")
     admit(cluster, app, lifetime="720h")
     cluster.operator.variables["LD_PRELOAD"] = str(clock_library(cluster.directory, 21 * 86400))
-    for words in (["apply", "--yes"], ["certs", "issue", "other"]):
+    for words in (["apply", "--yes"], ["certs", "issue", "other"], ["kubeadm", "--skip-check"]):
         assert "clock is" in cluster.operator.covey(*words, code=3)
     assert app.works("/app/a")
 

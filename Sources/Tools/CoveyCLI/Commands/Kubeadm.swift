@@ -33,11 +33,13 @@ extension Subcommand {
         }
     }
 
-    /// A colleague may have replaced the client CA. Returns an exit code.
+    /// A colleague may have replaced the client CA, and a wrong clock would make the certificate invalid. Returns an exit code.
     private static func catchUpWithRotations(_ command: ClusterCommand) -> Int32 {
         command.run { _, first throws(OperationError) in
             let session = try await first.withRotatedCAs()
-            try session.coordinator.retireReplacedCAs(await session.reader.observe(.hosts, policy: .probe).record?.content)
+            let view = await session.reader.observe(.hosts, policy: .probe)
+            try session.coordinator.environment.checkOwnClock(view)
+            try session.coordinator.retireReplacedCAs(view.record?.content)
             return 0
         }
     }
