@@ -236,6 +236,26 @@ def test_etcd_creates_its_log_in_a_separate_directory(site, etcd35):
     site.expect_intact()
 
 
+def test_etcd_is_restarted_after_it_has_learned_of_a_revocation(site, etcd35, options):
+    """A member that boots serves before its agent has caught up."""
+    for host in site.hosts:
+        host.put(f"{etcd35}/etcd", "/usr/local/bin/etcd", mode=0o755)
+    site.describe(None, "server: {engine: etcd, binary: /usr/local/bin/etcd}")
+    site.create()
+    site.extra.put(options.covey, "/root/covey", mode=0o755)
+    printed = site.extra.run(["/root/covey", "connect", "app", site.hosts[0].address]).stderr
+    entry, late = printed[printed.index("  applications:"):], site.hosts[2]
+    site.edit("spec:\n", "spec:\n" + entry)
+    site.run("covey apply")
+    sh(late, f"systemctl stop {AGENT} {UNIT}")
+    site.edit(entry, "")
+    assert "kv1, kv2 KEEP" in site.run("covey apply --yes", status=4)
+    sh(late, f"systemctl start {UNIT}; systemctl start {AGENT}")
+    site.wait_for_status("kv3 still serves any connections")
+    assert "restart kv1, kv2, kv3 to end" in site.run("covey apply --yes --soak 0s")
+    site.expect_intact()
+
+
 def test_a_connector_survives_a_reboot_and_is_removed(site, options):
     site.describe(None, "auth: {enabled: true}")
     site.create()

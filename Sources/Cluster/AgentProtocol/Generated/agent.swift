@@ -1751,7 +1751,6 @@ package enum AgentPB {
         package var rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0)
         package var clients: AgentPB.SeenClients? = nil
         package var access: AgentPB.Access? = nil
-        package var started: Int64 = 0
 
         package init() {}
         package init(
@@ -1761,7 +1760,7 @@ package enum AgentPB {
             errors: [String] = [], readTime: UInt64 = 0, members: [AgentPB.ListedMember] = [], knowsPeers: Bool = false,
             peers: [UInt64] = [], knowsAlarms: Bool = false, alarms: [String] = [], isAuthenticationEnabled: Bool = false,
             rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0), clients: AgentPB.SeenClients? = nil,
-            access: AgentPB.Access? = nil, started: Int64 = 0
+            access: AgentPB.Access? = nil
         ) {
             self.state = state
             self.reason = reason
@@ -1787,7 +1786,6 @@ package enum AgentPB {
             self.rejection = rejection
             self.clients = clients
             self.access = access
-            self.started = started
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1817,14 +1815,12 @@ package enum AgentPB {
                 case 22: try reader.read(&rejection)
                 case 23: try reader.read(&clients)
                 case 24: try reader.read(&access)
-                case 25: try reader.read(&started)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
-            writer.field(25, started)
             writer.field(24, access)
             writer.field(23, clients)
             writer.field(22, rejection)
@@ -1878,7 +1874,6 @@ package enum AgentPB {
                 FieldDescriptor(22, "rejection", .enumeration(AgentPB.MemberReport.Rejection.descriptor)),
                 FieldDescriptor(23, "clients", .message({ AgentPB.SeenClients.descriptor }), .explicit),
                 FieldDescriptor(24, "access", .message({ AgentPB.Access.descriptor }), .explicit),
-                FieldDescriptor(25, "started", .int64),
             ])
     }
 
@@ -2508,6 +2503,7 @@ package enum AgentPB {
         package var auditDamage: String = ""
         package var targetRecords: [AgentPB.SignedRecord] = []
         package var isBehindNat: Bool = false
+        package var predatesRevocation: Bool = false
 
         package init() {}
         package init(
@@ -2523,7 +2519,8 @@ package enum AgentPB {
             releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false,
             isRecordDamaged: Bool = false, hearsCoordinator: Bool = false, unreachableAgents: [String] = [], hasJustStarted: Bool = false,
             unreachableClientPorts: [String] = [], unreachablePeerPorts: [String] = [], auditCount: UInt64 = 0, auditHead: String = "",
-            auditDamage: String = "", targetRecords: [AgentPB.SignedRecord] = [], isBehindNat: Bool = false
+            auditDamage: String = "", targetRecords: [AgentPB.SignedRecord] = [], isBehindNat: Bool = false,
+            predatesRevocation: Bool = false
         ) {
             self.host = host
             self.address = address
@@ -2572,6 +2569,7 @@ package enum AgentPB {
             self.auditDamage = auditDamage
             self.targetRecords = targetRecords
             self.isBehindNat = isBehindNat
+            self.predatesRevocation = predatesRevocation
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -2624,12 +2622,14 @@ package enum AgentPB {
                 case 52: try reader.read(&auditDamage)
                 case 53: try reader.read(&targetRecords)
                 case 54: try reader.read(&isBehindNat)
+                case 55: try reader.read(&predatesRevocation)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(55, predatesRevocation)
             writer.field(54, isBehindNat)
             writer.field(53, targetRecords)
             writer.field(52, auditDamage)
@@ -2729,6 +2729,7 @@ package enum AgentPB {
                 FieldDescriptor(52, "audit_damage", .string),
                 FieldDescriptor(53, "target_records", .message({ AgentPB.SignedRecord.descriptor }), .repeated),
                 FieldDescriptor(54, "is_behind_nat", .bool),
+                FieldDescriptor(55, "predates_revocation", .bool),
             ])
     }
 

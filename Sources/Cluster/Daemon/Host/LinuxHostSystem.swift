@@ -65,6 +65,7 @@ package final class LinuxHostSystem: HostSystem {
         _ = try files.writeIfChanged(RenderedFile(path: machine.paths.hostNameFile, text: machine.name))
         _ = try files.writeIfChanged(RenderedFile(path: machine.paths.uidFile, text: record.uid))
         try BootstrapAllowlistFile(machine).open(record.membership)
+        try server.noteRevocations(record)
     }
 
     package func inventoryFile() -> InventoryDocument? {

@@ -151,6 +151,7 @@ package final class ManagedHost {
         if isUnitKnown {
             let unit = health.withLastError(try machine.unit())
             seen.unit = unit
+            seen.predatesRevocation = server.predatesRevocation(unit)
             seen.problems = health.findings(machine.inventory, unit)
         }
         seen.problems += maintenanceFindings

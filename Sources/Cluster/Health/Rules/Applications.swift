@@ -415,27 +415,20 @@ package struct Applications {
     }
 
     private var unconfirmedRevocations: [Symptom] {
-        let names = Set(record.revoked.filter { $0.notAfter > now }.compactMap(\.application)).sorted().joined(separator: ", ")
+        let names = Set(record.revokedFromApplications.filter { $0.notAfter > now }.compactMap(\.application)).sorted().joined(
+            separator: ", ")
         return inventory.voters.filter { !names.isEmpty && view.agents[$0.name] == nil && view.members[$0.name]?.isHealthy == true }.map {
             let text = "without its agent, \($0.name) may still accept revoked certificates of \(names)"
             return Symptom(.applicationAccess, on: $0.name, .healthy, text, [.startAgent(host: $0.name, unit: $0.instance.unit)])
         }
     }
 
-    /// etcd checks for revocation only in a handshake. These members have run since before one, and it names the application.
-    package var membersWithRevokedClients: [String: String] {
-        guard inventory.engine != .covey else { return [:] }
-        return view.members.compactMapValues { member in
-            // It derives its start from the time of the boot, which is rounded.
-            member.started.flatMap { started in record.revoked.last { $0.application != nil && $0.revoked > started + 2 }?.application }
-        }
-    }
-
+    /// etcd checks for revocation only in a handshake. Of a static pod, the agent does not know the process.
     private var survivingConnections: [Symptom] {
-        guard record.openOperation == nil else { return [] }
-        let applications = membersWithRevokedClients
-        return inventory.voters.compactMap { host in
-            guard let name = applications[host.name] else { return nil }
+        guard inventory.engine != .covey, record.openOperation == nil, let name = record.revokedFromApplications.last?.application else {
+            return []
+        }
+        return inventory.voters.filter { !$0.isMonitoredOnly && view.agents[$0.name]?.predatesRevocation == true }.map { host in
             let text = "\(host.name) still serves any connections that \(name) has opened with a certificate that is now revoked"
             return Symptom(.applicationAccess, on: host.name, .degraded, text, [.restart(host: nil)])
         }

@@ -61,8 +61,6 @@ package struct MemberView: Sendable, Equatable {
     package var peers: Set<UInt64>?
     package var alarms: [String]?
     package var isAuthenticationEnabled = false
-    /// When its process was started, in seconds since 1970; nil if unknown.
-    package var started: Int64?
     package var clients: AgentPB.SeenClients?
     package var access: AgentPB.Access?
 
@@ -92,7 +90,6 @@ package struct MemberView: Sendable, Equatable {
         peers = report.knowsPeers ? Set(report.peers) : nil
         alarms = report.knowsAlarms ? report.alarms.map(\.reported) : nil
         isAuthenticationEnabled = report.isAuthenticationEnabled
-        started = report.started > 0 ? report.started.bounded : nil
         clients = report.clients?.sanitized
         access = report.access
     }

@@ -6,6 +6,7 @@ import AgentProtocol
 import IO
 import Inventory
 import Linux
+import Rules
 
 /// A server process and the settings it was started with.
 package struct RunningServerSettings: Sendable, Equatable {
@@ -42,6 +43,8 @@ package final class ServerLifecycle {
         return bestEffort { try machine.disk.read(path) }.map { String(decoding: $0, as: UTF8.self).filter { !$0.isWhitespace } } ?? "-"
     }
 
+    private func process(_ unit: AgentPB.UnitState) -> String { "\(boot) \(unit.mainProcess)" }
+
     /// The settings in a member's files on disk that a running server would need to know. Nil when there are no files.
     private func settings(_ files: [RenderedFile]) throws(SystemError) -> [String]? {
         var lines: [String] = []
@@ -64,7 +67,7 @@ package final class ServerLifecycle {
     @discardableResult
     package func recordRunningSettings(_ unit: AgentPB.UnitState, _ files: [RenderedFile]) -> RunningServerSettings? {
         guard unit.mainProcess > 0 else { return nil }
-        let process = "\(boot) \(unit.mainProcess)"
+        let process = process(unit)
         if let known = running, known.process == process { return known }
         // A record that cannot be read is reported, and then replaced.
         let bytes = machine.fileErrors.reporting(else: nil) { try machine.disk.readIfExists(record()) }
@@ -78,6 +81,31 @@ package final class ServerLifecycle {
         // On a full disk it is at least remembered while this agent runs.
         bestEffort { try machine.disk.write(Array(found.text.utf8), to: record(), mode: 0o600) }
         return found
+    }
+
+    /// Its first line is the process that ran when the newest of the applications' revocations arrived. The others are their serials.
+    private var revocationsFile: String { machine.paths.records + "/revoked-applications" }
+
+    /// The first line of that file, or nil if it lacks a revocation.
+    private func processAtRevocation(_ record: ClusterRecord) throws(SystemError) -> String? {
+        let serials = record.revokedFromApplications.map(\.serial)
+        guard !serials.isEmpty else { return "" }
+        let lines = try machine.disk.textOrEmpty(revocationsFile).split(separator: "\n").map(String.init)
+        return Set(serials).isSubset(of: lines) ? lines.first : nil
+    }
+
+    /// Called after the revocation lists have been written.
+    package func noteRevocations(_ record: ClusterRecord) throws(AgentError) {
+        guard try machine.perform({ try processAtRevocation(record) }) == nil else { return }
+        let lines = [process(try machine.unit())] + record.revokedFromApplications.map(\.serial)
+        try machine.write(Array(lines.joined(separator: "\n").utf8), to: revocationsFile, mode: 0o600)
+    }
+
+    /// Whether the server may have accepted an application's certificate that is now revoked.
+    package func predatesRevocation(_ unit: AgentPB.UnitState) -> Bool {
+        guard unit.mainProcess > 0, let record = machine.knownRecord else { return false }
+        let noted = machine.fileErrors.reporting(else: nil) { try processAtRevocation(record) }
+        return noted == nil || noted == process(unit)
     }
 
     /// Whether the server was started with other settings than these files have, or will have.

@@ -141,8 +141,6 @@ package final class MemberClient: Sendable {
         // Without the page, the peers are unknown.
         let metrics = (try? await fetch("/metrics", seconds: 2)).map(MetricsPage.init)
         func lines(_ prefix: String) -> [String] { metrics?.starting(with: prefix) ?? [] }
-        let started = lines("process_start_time_seconds ").first?.split(separator: " ").last.flatMap { Double($0) }
-        report.started = started.flatMap { Int64(exactly: $0.rounded()) } ?? 0
         report.knowsPeers = metrics != nil
         report.peers = PeerConnectivity.peers(lines("etcd_network_active_peers{").joined(separator: "\n")).sorted()
         if let line = lines("covey_auth_enabled ").first {

@@ -51,10 +51,7 @@ package struct ApplicationSteps: Sendable {
         guard !ended.isEmpty else { return operation.hasPassed("revoke-applications") }
         operation.noteChange()
         try await operation.pass("revoke-applications")
-        // The time is later compared with the members' starts, so it is the hosts'.
-        let clocks = await operation.observe(.hosts).agents.values.map { $0.wallClock / 1_000_000_000 }.sorted()
-        let now = clocks.isEmpty ? operation.runtime.now : clocks[clocks.count / 2]
-        try await operation.commit { $0.revoke(ended, now: now) }
+        try await operation.commit { [now = operation.runtime.now] in $0.revoke(ended, now: now) }
         return true
     }
 

@@ -104,9 +104,10 @@ package struct ChangePlanner {
         guard desired.mayRevoke, inventory.engine != .covey else { return }
         // etcd also keeps a watch whose permission has ended.
         let endsAccess = endsCredentials || applications.losesPrefixes(under: inventory)
-        let names = inventory.voters.map(\.name).filter { name in
-            view.members[name]?.isReachable == true && (endsAccess || applications.membersWithRevokedClients[name] != nil)
-        }
+        let names = inventory.voters.filter { host in
+            let isOverdue = !host.isMonitoredOnly && view.agents[host.name]?.predatesRevocation == true
+            return view.members[host.name]?.isReachable == true && (endsAccess || isOverdue)
+        }.map(\.name)
         guard !names.isEmpty else { return }
         let kept = "\(names.joined(separator: ", ")) KEEP the connections and watches of those whose access has ended"
         guard !inventory.hosts.contains(where: \.isMonitoredOnly) else { return plan.notes.append("\(kept). Restart them one by one") }

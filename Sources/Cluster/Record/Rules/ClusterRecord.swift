@@ -142,6 +142,8 @@ package struct ClusterRecord: Sendable, Equatable {
         if membership?.token == timeline.token { (membership, removedMembers, joining, drained) = (nil, [], [], []) }
     }
 
+    package var revokedFromApplications: [AgentPB.IssuedCertificate] { revoked.filter { $0.application != nil } }
+
     /// Moves certificates to the revocation list, and forgets those that expired long ago, allowing for a wrong clock.
     /// CA keys do not expire, so their holders are never forgotten.
     package mutating func revoke(_ certificates: [AgentPB.IssuedCertificate], now: Int64) {
