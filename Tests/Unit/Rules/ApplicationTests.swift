@@ -137,6 +137,7 @@ import Testing
         let decisions = MaintenanceRules(host: "kv1", view)?.decisions(detector, attempts: 0, at: .seconds(60), wall: Fixture.now) ?? []
         #expect(decisions.contains(.start(.replace(Replacement(old: "kv3", new: "kv4")))) == isReplaced)
         #expect("\(decisions)".contains("connector of app on web1") != isReplaced)
+        #expect(Applications(view, now: Fixture.now)?.connectors(missingForMoreThan: .zero, besides: "web1") == [])
     }
 
     @Test func `etcd behind NAT is reported if its peers trust the clients' CA`() throws {

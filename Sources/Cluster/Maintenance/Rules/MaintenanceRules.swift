@@ -50,7 +50,7 @@ package struct MaintenanceRules: Sendable {
             // The host may return, whereas a replacement would cut these off for good.
             let applications = Applications(view, now: wall)
             let dependent = applications?.dependingOn(name, missing: detector.suspects).first
-            let connector = applications?.connectors(missingForMoreThan: detector.absence(of: name)).first
+            let connector = applications?.connectors(missingForMoreThan: detector.absence(of: name), besides: name).first
             let candidates = candidates(for: name).filter { dependent == nil && connector == nil || $0 == name }
             if let connector, candidates.isEmpty {
                 return .needsOperator("\(name) is dead, and is not replaced: the connector of \(connector) reaches no other member")
