@@ -407,6 +407,13 @@ def test_a_restore_keeps_the_present_applications(env, directory):
     present.put_through_gateway("/shop/leader")
 
 
+@long
+def test_a_restore_of_etcd_asks_to_restart_clients_with_a_password(env, directory):
+    operator = Deployment(env, directory, voters=1, auth=AUTHENTICATION, server=server_setting(env, "etcd35")).bootstrap().operator
+    operator.ctl("snapshot", "save", "old.db")
+    assert "RESTART every client that has a password" in operator.covey("restore", "old.db", code=3)
+
+
 # With static endpoints and copied certificates, each way to cut an application off is announced.
 
 

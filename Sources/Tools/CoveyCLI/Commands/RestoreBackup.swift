@@ -322,7 +322,13 @@ private struct RestoreBackupCommand {
 extension OperatorSession {
     /// What applications lose besides data if the cluster goes back in time.
     func restoreNotice(leasedKeys: [(prefix: String, count: Int64)]?, areDropped: Bool, _ view: ClusterView) -> String {
-        LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
+        // etcd waits for the log index in a token before it checks the token, and the restored log starts again.
+        let keepsTokens =
+            inventory.engine != .covey
+            && (inventory.enablesAuthentication || view.members.values.contains(where: \.isAuthenticationEnabled))
+        let tokens = "  - Afterwards, RESTART every client that has a password, such as Patroni: etcd never answers an old token.\n"
+        return LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
+            + (keepsTokens ? tokens : "")
             + (Applications(view, now: runtime.now)?.restoreNotice ?? "")
     }
 }
