@@ -265,7 +265,7 @@ def test_each_application_has_only_its_own_access_until_it_is_removed(env, direc
 
 @pytest.mark.parametrize("kind, extensions", [
     ("covey", []), pytest.param("etcd35", [], marks=long),
-    pytest.param("covey", ["nameConstraints=permitted;IP:127.0.0.0/255.0.0.0"], marks=long)])
+    pytest.param("covey", ["nameConstraints=excluded;IP:0.0.0.0/255.0.0.0"], marks=long)])
 def test_no_client_is_a_peer_although_both_have_the_same_ca(env, directory, kind, extensions):
     ca = create_ca(f"{directory}/own", *extensions)
     mode = "{mode: files, certificate: %s, key: {file: %s}}" % (ca.certificate, ca.key)
@@ -522,7 +522,7 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     assert "CUTS OFF hand: it was not given the new CA" in renew(new, old, code=3) and copy.works("a")
     copy.renew()
     plan = renew(new, old, code=3)
-    assert all(f"CUTS OFF {name}: unless it was RESTARTED" in plan for name in ("app", "hand"))
+    assert all(re.search(f"CUTS OFF {name}: unless .* RESTARTED", plan) for name in ("app", "hand"))
     for bundle, options in (((new, old), ["--yes"]), ((new,), [])):
         renew(*bundle, options=options)
         assert copy.works("a")
@@ -531,6 +531,20 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     assert "CUTS OFF the connectors of app" in renew(unknown, new, options=["--yes"])
     assert "CUTS OFF hand: its certificate is from a CA that leaves" in renew(unknown, options=["--yes"])
     until(lambda: any("hand is from a CA" in one["cause"] for one in findings(cluster, "application.access")), "hand is not reported")
+
+
+def test_a_cluster_with_connectors_moves_to_the_users_own_ca(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app, own = Connected(cluster, "app"), create_ca(f"{directory}/own")
+    admit(cluster, app)
+    own.certificate.write_text(own.certificate.read_text() + app.files()[0].read_text())
+    cluster.operator.configure(tls="{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key))
+    assert "covey certs renew" in cluster.operator.covey("apply") and app.works("a")
+    assert "CUTS OFF the connectors of app" in cluster.operator.covey("certs", "renew", "--yes")
+    app.process.kill()
+    app.connect(cluster.n1)
+    app.serve()
+    admit(cluster, app)
 
 
 def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory):

@@ -17,7 +17,10 @@ package struct ConnectorSteps: Sendable {
     static func check(_ target: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) -> Bool {
         if let issuer = environment.certificates, !issuer.lostCAs.contains(.client) {
             guard try !issuer.connectorUpdate(target, view.record?.content).isEmpty else { return false }
-            if let obstacle = try obstacle(target, view, issuer) { throw OperationError(.refused, text: "APPLICATIONS: \(obstacle)") }
+            // The renewal that removes the obstacle needs an inventory in effect that names the CA's files.
+            if let obstacle = try obstacle(target, view, issuer), view.record?.inventory.inventory.clientCA == target.clientCA {
+                throw OperationError(.refused, text: "APPLICATIONS: \(obstacle)")
+            }
             try environment.checkOwnClock(view)
             return true
         }

@@ -270,11 +270,13 @@ package struct Applications {
 
     /// What applications lose if the members get certificates from this CA of the user's, and trust only these CAs.
     package func losses(ifIssuedBy ca: String, trusting trusted: [String]) -> [Loss] {
-        // The first CA of a bundle issues. Covey cannot cross-certify the user's CAs, nor see which ones an application has read.
+        // The first CA of a bundle issues. Covey cannot cross-certify the user's CAs, nor see which ones an application has.
         let isSwitch = inventory.voters.contains { view.agents[$0.name]?.clientTrustDigests.first.map { $0 != ca } == true }
         func restart(_ name: String) -> Loss? {
-            guard isSwitch, !inventory.applications.contains(where: { $0.name == name && $0.kind == .patroni }) else { return nil }
-            return .application(name, "unless it was RESTARTED after it got the new CA. Most clients read CAs only at their start")
+            guard isSwitch else { return nil }
+            let rereadsCAs = inventory.applications.contains { $0.name == name && $0.kind == .patroni }
+            let condition = rereadsCAs ? "" : ", and it was RESTARTED since. Most clients read CAs only at their start"
+            return .application(name, "unless the CA file on each of its hosts has the new CA\(condition)")
         }
         let copies = newest.compactMap { credential -> Loss? in
             guard let name = credential.application, let issuer = credential.cas.first, credential.notAfter > now, isTrusted(issuer) else {
