@@ -42,6 +42,7 @@ import Testing
         var view = try viewWithConnector()
         func dependents() -> [String]? { Applications(view, now: Fixture.now)?.connectors(reachingOnly: ["kv1"]) }
         #expect(dependents() == ["app on web1"])
+        #expect(Applications(view, now: Fixture.now)?.connectors(missingForMoreThan: .zero, besides: "kv1") == ["app on web1"])
         view.members["kv2"]?.clients = .init(knownSeconds: 3_600, entries: [])
         #expect(dependents() == ["app on web1"])
         view.members["kv1"]?.clients = .init(knownSeconds: 3_600, entries: [])

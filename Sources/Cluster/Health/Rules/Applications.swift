@@ -130,7 +130,7 @@ package struct Applications {
     /// The connectors that the living members had lost before `host` died, this long ago, and that may therefore have depended on it.
     /// One that ran on that host has died with it.
     package func connectors(missingForMoreThan absence: Duration, besides host: String) -> [String] {
-        guard !settledMembers.isEmpty else { return [] }
+        guard inventory.engine == .covey else { return [] }
         let seconds = absence.components.seconds + 2 * Self.connectorTimeMax
         return connectors { $0.name != host && isCertified($0) && members(reachedBy: $0, within: seconds).isEmpty }
     }
