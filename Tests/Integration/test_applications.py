@@ -521,7 +521,7 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     until(lambda: app.files()[0].read_text().count("BEGIN") == 2, "the connector lacks the new CA")
     assert "CUTS OFF hand: it was not given the new CA" in renew(new, old, code=3) and copy.works("a")
     copy.renew()
-    plan = renew(new, old, code=3)
+    plan = renew(new, old, code=3).output
     assert all(re.search(f"CUTS OFF {name}: unless .* RESTARTED", plan) for name in ("app", "hand"))
     for bundle, options in (((new, old), ["--yes"]), ((new,), [])):
         renew(*bundle, options=options)

@@ -48,7 +48,8 @@ import Testing
         view.members["kv1"]?.clients = .init(knownSeconds: 3_600, entries: [])
         #expect(dependents() == [])
         view.members["kv1"] = MemberView(health: .unknown("its agent is down"))
-        view.members["kv2"]?.peers = Set(view.raftVoters)
+        let voters = Set(view.raftVoters)
+        view.members["kv2"]?.peers = voters
         #expect(dependents() == ["app on web1"])
         view.members["kv2"]?.clients?.entries = [.init(serial: "1", isProbe: true)]
         #expect(dependents() == [])
