@@ -523,10 +523,14 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     copy.renew()
     plan = renew(new, old, code=3).output
     assert all(re.search(f"CUTS OFF {name}: unless .* RESTARTED", plan) for name in ("app", "hand"))
-    for bundle, options in (((new, old), ["--yes"]), ((new,), [])):
-        renew(*bundle, options=options)
-        assert copy.works("a")
-    until(lambda: app.works("a"), "the connector has not followed")
+    with app.channel() as channel:
+        renew(new, old, options=["--yes"])
+        responses = watch(env, channel, b"a")
+        assert copy.works("a") and app.works("a")
+        assert re.search("CUTS OFF app on web1: unless .* RESTART", renew(new, code=3).output)
+        responses.cancel()
+    until(lambda: cluster.operator.covey("certs", "renew", code=(0, 3)).code == 0, "the application is still named")
+    assert copy.works("a") and app.works("a")
 
     assert "CUTS OFF the connectors of app" in renew(unknown, new, options=["--yes"])
     assert "CUTS OFF hand: its certificate is from a CA that leaves" in renew(unknown, options=["--yes"])

@@ -169,10 +169,13 @@ package struct Applications {
 
     /// What applications lose if `target` is put into effect. Connectors follow a change only while old and new members run together.
     package func losses(under target: Inventory, isGradual: Bool = true) -> [Loss] {
-        var reasons = removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target)
+        Self.losses(removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target))
+    }
+
+    /// Keeps the first reason of each name.
+    private static func losses(_ reasons: Reasons) -> [Loss] {
         var names: Set<String> = []
-        reasons.removeAll { !names.insert($0.name).inserted }
-        return reasons.map { .application($0.name, $0.text) }
+        return reasons.filter { names.insert($0.name).inserted }.map { .application($0.name, $0.text) }
     }
 
     /// What applications lose while a voter does not serve. `period` says for how long.
@@ -268,31 +271,40 @@ package struct Applications {
         return found + [("other clients", "those without a user are refused. These members do not report who is connected")]
     }
 
-    /// What applications lose if the members get certificates from this CA of the user's, and trust only these CAs.
+    /// What applications lose if the members get certificates from this CA of the user's, and trust only these CAs. Covey cannot
+    /// cross-certify such CAs, so a client counts as safe only if it was seen to be.
     package func losses(ifIssuedBy ca: String, trusting trusted: [String]) -> [Loss] {
-        // The first CA of a bundle issues. Covey cannot cross-certify the user's CAs, nor see which ones an application has.
-        let isSwitch = inventory.voters.contains { view.agents[$0.name]?.clientTrustDigests.first.map { $0 != ca } == true }
-        func restart(_ name: String) -> Loss? {
-            guard isSwitch else { return nil }
-            let rereadsCAs = inventory.applications.contains { $0.name == name && $0.kind == .patroni }
-            let condition = rereadsCAs ? "" : ", and it was RESTARTED since. Most clients read CAs only at their start"
-            return .application(name, "unless the CA file on each of its hosts has the new CA\(condition)")
-        }
-        let copies = newest.compactMap { credential -> Loss? in
-            guard let name = credential.application, let issuer = credential.cas.first, credential.notAfter > now, isTrusted(issuer) else {
-                return nil
-            }
-            let renew = "\(Remedy.issueCertificate(application: name)), and give it the new files"
-            guard trusted.contains(issuer) else {
-                return .application(name, "its certificate is from a CA that leaves the bundle. First run \(renew)")
-            }
-            return credential.cas.contains(ca) ? restart(name) : .application(name, "it was not given the new CA. First run \(renew)")
+        let bundles = inventory.voters.compactMap { view.agents[$0.name]?.clientTrustDigests }.filter { !$0.isEmpty }
+        let current = newest.filter { $0.notAfter > now && $0.cas.first.map(isTrusted) != false }
+        var found: Reasons = current.compactMap { credential in
+            guard let name = credential.application, let issuer = credential.cas.first else { return nil }
+            let renew = "First run \(Remedy.issueCertificate(application: name)), and give it the new files"
+            guard trusted.contains(issuer) else { return (name, "its certificate is from a CA that leaves the bundle. \(renew)") }
+            return credential.cas.contains(ca) ? nil : (name, "it was not given the new CA. \(renew)")
         }
         // A connector takes a new CA only with the signature of one that it has.
-        let connected = inventory.applications.filter { !$0.connectors.isEmpty }.map(\.name)
-        guard !isTrusted(ca) else { return copies + connected.compactMap(restart).filter { !copies.map(\.key).contains($0.key) } }
-        let reason = "they cannot verify the new CA. Afterwards, run on their hosts, and apply the new entries"
-        return copies + connected.map { .application("the connectors of \($0)", "\(reason): \(Remedy.connect(application: $0))") }
+        for name in inventory.applications.filter({ !$0.connectors.isEmpty }).map(\.name) where !isTrusted(ca) {
+            let advice = "Afterwards, run on their hosts, and apply the new entries: \(Remedy.connect(application: name))"
+            found.append(("the connectors of \(name)", "they cannot verify the new CA. \(advice)"))
+        }
+        // The first CA of a bundle issues.
+        if bundles.contains(where: { $0.first != ca }) {
+            for name in current.compactMap(\.application) + unlisted.map(\.label) {
+                let rereadsCAs = inventory.applications.contains { $0.name == name && $0.kind == .patroni }
+                let condition = rereadsCAs ? "" : ", and it was RESTARTED since. Most clients read CAs only at their start"
+                found.append((name, "unless the CA file on each of its hosts has the new CA\(condition)"))
+            }
+        }
+        if !bundles.joined().allSatisfy(trusted.contains) {
+            let text = "unless it has loaded a certificate from a CA that stays. Most clients need a RESTART for that"
+            found += (current.filter(mayUsePredecessor).map(holder) + unlisted.map(\.label)).map { ($0, text) }
+        }
+        return Self.losses(found)
+    }
+
+    private func mayUsePredecessor(of credential: Credential) -> Bool {
+        let older = valid.filter { $0.owner == credential.owner && $0.connector == credential.connector && $0 != credential }.map(\.serial)
+        return !hasAdopted(credential) || seen.contains { $0.age == 0 && !$0.isProbe && older.contains($0.serial) }
     }
 
     /// For a plan that takes endpoints away, on what could not be checked.
