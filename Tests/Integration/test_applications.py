@@ -550,6 +550,10 @@ def test_a_cluster_with_connectors_moves_to_the_users_own_ca(env, directory):
     app.serve()
     admit(cluster, app)
 
+    cluster.operator.configure(tls=None)
+    assert "covey certs renew" in cluster.operator.covey("apply", "--yes") and app.works("a")
+    assert "CUTS OFF app" in cluster.operator.covey("certs", "renew", code=3)
+
 
 def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory):
     cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION).bootstrap()

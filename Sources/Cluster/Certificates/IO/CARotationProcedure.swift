@@ -246,7 +246,7 @@ private struct CARotationSteps: Sendable {
             try await share()
             if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
             if role == .agent, store.previous != nil { try await recordBackupCAs(store) }
-            if role == .client { try await ConnectorSteps(operation).certify() }
+            if role == .client { try await ConnectorSteps(operation).certify(isRotating: true) }
             let hosts = try await trustedCAs(store)
             let mayBegin = store.names.current == rotation.from || issuer.cas.localCA(role) == nil
             guard CARotation.stage(store.names, hosts) ?? .trust <= last else { return }
@@ -325,7 +325,7 @@ private struct CARotationSteps: Sendable {
         try store.markPreviousAsUnused()
         try await share()
         try reloadCredentials()
-        try await ConnectorSteps(operation).certify()
+        try await ConnectorSteps(operation).certify(isRotating: true)
     }
 
     /// Hosts prune only the backups that they can verify.

@@ -17,10 +17,13 @@ package struct CertificateRenewal: Procedure {
         if Self.newOwnCAs(inventory, view, coordinator.environment).isEmpty {
             try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
         }
-        guard inventory.clientCA.files != nil, let issuer = coordinator.environment.certificates, let ca = issuer.fingerprint(.client),
+        guard let issuer = coordinator.environment.certificates, let ca = issuer.fingerprint(.client),
             let applications = Applications(view, now: coordinator.environment.runtime.now)
         else { return Proposal() }
-        return Proposal(impact: Impact(losses: applications.losses(ifIssuedBy: ca, trusting: try issuer.trustedFingerprints(.client))))
+        let trusted = try issuer.trustedFingerprints(.client)
+        let leavesOwnCA = inventory.voters.allSatisfy { view.agents[$0.name]?.clientTrustDigests.first.map(trusted.contains) != true }
+        guard inventory.clientCA.files != nil || leavesOwnCA else { return Proposal() }
+        return Proposal(impact: Impact(losses: applications.losses(ifIssuedBy: ca, trusting: trusted)))
     }
 
     /// The user's CAs that the members do not trust yet, and whose bundle has another one. If the old key is lost, the new CA has to come
