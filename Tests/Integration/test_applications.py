@@ -263,13 +263,23 @@ def test_each_application_has_only_its_own_access_until_it_is_removed(env, direc
     cluster.operator.wait_until_healthy()
 
 
-@pytest.mark.parametrize("kind, extensions", [
-    ("covey", []), pytest.param("etcd35", [], marks=long),
-    pytest.param("covey", ["nameConstraints=excluded;IP:0.0.0.0/255.0.0.0"], marks=long)])
-def test_no_client_is_a_peer_although_both_have_the_same_ca(env, directory, kind, extensions):
+def with_one_ca(env, directory, *extensions, **options):
     ca = create_ca(f"{directory}/own", *extensions)
     mode = "{mode: files, certificate: %s, key: {file: %s}}" % (ca.certificate, ca.key)
-    cluster = Deployment(env, directory, voters=1, tls=f"{{clientCA: {mode}, peerCA: {mode}}}", server=server_setting(env, kind)).bootstrap()
+    return Deployment(env, directory, voters=1, tls=f"{{clientCA: {mode}, peerCA: {mode}}}", **options).bootstrap()
+
+
+@long
+def test_a_shared_ca_that_cannot_keep_an_application_from_the_peers_certifies_none(env, directory):
+    cluster = with_one_ca(env, directory, "nameConstraints=excluded;IP:0.0.0.0/255.0.0.0")
+    declare(cluster, Connected(cluster, "app"))
+    for words in (["apply"], ["certs", "issue", "other"]):
+        assert "could act as a member" in cluster.operator.covey(*words, code=(1, 3))
+
+
+@pytest.mark.parametrize("kind", ENGINES)
+def test_no_client_is_a_peer_although_both_have_the_same_ca(env, directory, kind):
+    cluster = with_one_ca(env, directory, server=server_setting(env, kind))
     app = Connected(cluster, "app")
     admit(cluster, app)
     for client in (app, Copied(cluster, "hand"), cluster.operator):

@@ -41,7 +41,10 @@ package struct ApplicationCertificates {
             validitySeconds: min(seconds ?? left, left))
         template.setUnits(uid: cas.inventory.uid)
         if !passwordHash.isEmpty { template.units.append("application:" + name) }
-        try template.excludeFromPeerPorts(issuer: issuer)
+        if try !template.excludeFromPeerPorts(issuer: issuer), try peersMayTrust(issuer.certificate) {
+            let advice = "Give the peers a CA of their own, or permit that address: docs/how-to/use-your-own-ca.md"
+            throw .library(what: name, reason: "it could act as a member, because the client CA must not certify 0.0.0.0. \(advice)")
+        }
         let leaf = try issuer.issue(template, for: key)
         var credential = AgentPB.IssuedCertificate(leaf, by: .client, owner: owner)
         credential.notBefore = leaf.notBefore
@@ -50,6 +53,14 @@ package struct ApplicationCertificates {
         let others = try Certificate.chain(pem: cas.bundleForClients).map(\.fingerprint).filter { $0 != issuer.certificate.fingerprint }
         credential.cas = ([issuer.certificate.fingerprint] + others).map { Hexadecimal.encode($0) }
         return (leaf, credential)
+    }
+
+    private func peersMayTrust(_ ca: Certificate) throws(PKIError) -> Bool {
+        guard cas.inventory.peerCA.files != nil else { return cas.inventory.peerCA.externalDirectory != nil }
+        let trusted = try Certificate.chain(pem: cas.bundle(.peer))
+        return try Certificate.chain(pem: cas.bundle(.client)).contains { one in
+            trusted.contains { $0.fingerprint == one.fingerprint || $0.subject == ca.issuer }
+        }
     }
 
     func update(_ inventory: Inventory, _ record: ClusterRecord?, now: Int64) throws -> ConnectorUpdate {

@@ -20,13 +20,17 @@ extension CertificateTemplate {
 
     /// The user may have one CA for clients and peers. A peer port accepts a certificate without names from anywhere, but one with an
     /// address only from there, and no connection comes from 0.0.0.0 (ADR 55).
-    mutating func excludeFromPeerPorts(issuer: CertificateAuthority) throws(PKIError) {
-        hosts = ["0.0.0.0"]
-        let trial = try issuer.issue(self, for: PrivateKey.generate())
-        // Name constraints may forbid that address, but the members' own certificates need them to allow this one.
-        if CertificateChainVerifier.verificationError([trial], trusted: [issuer.certificate], usages: [.client], at: nil) != nil {
-            hosts = ["127.0.0.1"]
+    /// Returns false if the CA's name constraints forbid that address.
+    @discardableResult
+    mutating func excludeFromPeerPorts(issuer: CertificateAuthority) throws(PKIError) -> Bool {
+        var marked = self
+        marked.hosts = ["0.0.0.0"]
+        let trial = try issuer.issue(marked, for: PrivateKey.generate())
+        guard CertificateChainVerifier.verificationError([trial], trusted: [issuer.certificate], usages: [.client], at: nil) == nil else {
+            return false
         }
+        self = marked
+        return true
     }
 
     /// CAs and the agent CA's certificates are valid from 1970. A clock that is ahead when they are created then does no lasting harm, and
