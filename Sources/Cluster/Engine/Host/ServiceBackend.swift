@@ -24,6 +24,13 @@ extension BackupWorkerBackend {
     package func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String? { nil }
 }
 
+/// The last start of a server since its host has booted.
+package enum ServerStart: Sendable {
+    case never, made
+    /// Something that the unit asserts, such as a mount, was missing.
+    case refused
+}
+
 package protocol ServiceBackend: BackupWorkerBackend {
     /// `systemd` or `processes`.
     var name: String { get }
@@ -34,10 +41,7 @@ package protocol ServiceBackend: BackupWorkerBackend {
     func missingParts() throws(SystemError) -> [String]
     /// Those of the host, outside the agent's sandbox. Nil if the supervisor cannot make a server depend on them.
     func mounts() throws(SystemError) -> MountTable?
-    /// Whether the server has been started since the host has booted.
-    func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool
-    /// Whether the last start was refused because something that the unit requires, such as a mount, was missing.
-    func hasFailedAssertion(_ cluster: String) throws(SupervisorError) -> Bool
+    func lastStart(_ cluster: String) throws(SupervisorError) -> ServerStart
     /// The unit's files have changed.
     func reload() throws(SupervisorError)
     /// Throws if the supervisor could not start a process as it would start the server. Leaves nothing behind.
@@ -72,8 +76,7 @@ package protocol ServiceBackend: BackupWorkerBackend {
 extension ServiceBackend {
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func mounts() throws(SystemError) -> MountTable? { nil }
-    package func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool { true }
-    package func hasFailedAssertion(_ cluster: String) throws(SupervisorError) -> Bool { false }
+    package func lastStart(_ cluster: String) throws(SupervisorError) -> ServerStart { .made }
     package func tryStart(_ cluster: String) throws(SupervisorError) {}
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
     package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}

@@ -69,14 +69,12 @@ package final class SystemdBackend: ServiceBackend {
 
     package func mounts() throws(SystemError) -> MountTable? { try MountTable(reading: MountTable.ofHost) }
 
-    package func hasBeenStarted(_ cluster: String) throws(SupervisorError) -> Bool {
+    package func lastStart(_ cluster: String) throws(SupervisorError) -> ServerStart {
         let unit = try unit(cluster)
-        return try withBus { bus throws(DBusError) in try bus.hasBeenStarted(unit) }
-    }
-
-    package func hasFailedAssertion(_ cluster: String) throws(SupervisorError) -> Bool {
-        let unit = try unit(cluster)
-        return try withBus { bus throws(DBusError) in try bus.hasFailedAssertion(unit) }
+        return try withBus { bus throws(DBusError) in
+            if try bus.hasFailedAssertion(unit) { return .refused }
+            return try bus.hasBeenStarted(unit) ? .made : .never
+        }
     }
 
     package func reload() throws(SupervisorError) { try withBus { bus throws(DBusError) in try bus.reload() } }

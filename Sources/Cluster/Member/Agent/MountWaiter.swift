@@ -24,13 +24,14 @@ struct MountWaiter: Controller {
             return machine.fileErrors.reporting(else: state) {
                 guard try DataMounts(machine).problem(machine.inventory) == nil else { return .waiting }
                 try DataMounts(machine).remember()
+                let start = try machine.backend.lastStart(machine.cluster)
                 guard case .mounted(let failures) = state else {
                     // The mount may have arrived before the agent has started.
-                    if try state == .waiting || !machine.backend.hasBeenStarted(machine.cluster) { host.startWaitingServer() }
+                    if state == .waiting || start != .made { host.startWaitingServer() }
                     return .mounted(failures: 0)
                 }
                 // It may have been missing only between two rounds.
-                guard try machine.backend.hasFailedAssertion(machine.cluster) else { return .mounted(failures: 0) }
+                guard start == .refused else { return .mounted(failures: 0) }
                 if failures < Self.failuresMax { host.startWaitingServer() }
                 return .mounted(failures: failures + 1)
             }
