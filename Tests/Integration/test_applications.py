@@ -300,6 +300,17 @@ def test_a_watch_ends_with_its_prefix(env, directory, kind):
             assert b"secret" not in next(responses)
 
 
+def test_a_connector_with_a_password_logs_in_once_authentication_is_enabled(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    shop = Connected(cluster, "shop", "patroni")
+    admit(cluster, shop)
+    shop.process.wait_for("1 of 1")
+    cluster.operator.configure(auth=AUTHENTICATION)
+    cluster.operator.covey("apply", "--yes")
+    cluster.operator.covey("member", "add", "n2", "n3", "--yes")
+    shop.process.wait_for("3 of 3")
+
+
 def test_a_clock_that_is_ahead_issues_no_certificate(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app = Connected(cluster, "app")

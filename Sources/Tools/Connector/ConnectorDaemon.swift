@@ -125,6 +125,8 @@ final class ConnectorDaemon: ProxyRouting {
         case .failure(let error):
             selection.failed(member)
             lastProbeError = "\(member): \(error)"
+            // A client that has found authentication disabled does not log in again.
+            if case .status(let status) = error, status.code == .permissionDenied { channels[member] = nil }
         }
         guard state.members != selection.members else { return }
         state.members = selection.members
