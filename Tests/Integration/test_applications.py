@@ -396,14 +396,14 @@ def test_connectors_follow_rotations_of_the_client_ca(env, directory, kind):
     admit(cluster, app)
     original = shutil.copy(app.files()[0], app.directory)
     rotate = ["certs", "rotate-ca", "client", "--yes", *(["--waive=n1"] if kind != "covey" else ["--quiet-period=0s"])]
-    if kind == "covey":
-        # The connector's own use of the new certificate says nothing about an application that is idle.
-        assert re.search(r"(?m)^ *app ", cluster.operator.covey(*rotate, code=4).output.partition("STILL NEEDS")[2])
+    # The connector's own use of the new certificate says nothing about an application that is idle.
+    assert re.search(r"(?m)^ *app ", cluster.operator.covey(*rotate, code=4).output.partition("STILL NEEDS")[2])
+    rotate += ["--waive=app"] if kind != "covey" else []
     for _ in range(2):
         issuer = app.client_credentials().field("issuer")
         until(lambda: app.works("/app/a") and "has replaced" in cluster.operator.covey(*rotate, code=(0, 4)), "the rotation does not end")
         until(lambda: app.files()[0].read_text().count("BEGIN") == 1 and app.works("/app/a"), "the connector has not followed")
-    assert app.client_credentials().field("issuer") != issuer
+    assert app.client_credentials().field("issuer") != issuer and not findings(cluster, "application.access")
 
     # Like an API server, which keeps the CAs that it has read at its start.
     app.settings["ETCDCTL_CACERT"] = str(original)

@@ -76,7 +76,8 @@ package struct ConnectorSteps: Sendable {
         while !late.isEmpty {
             let view = await operation.probeMembers(isDetailed: true)
             guard let applications = Applications(view, now: operation.runtime.now), applications.seesClients else {
-                return operation.console.log("these members do not report their clients, so check the connectors on their hosts")
+                let advice = "check the connectors on their hosts, and restart applications that read their certificate only once"
+                return operation.console.log("these members do not report their clients, so \(advice)")
             }
             late.removeAll { applications.hasSeen($0.serial) }
             if operation.runtime.monotonic >= end {

@@ -264,7 +264,9 @@ private struct CARotationSteps: Sendable {
             try operation.runtime.checkInterruption(before: "the next step of the rotation")
             switch step {
             case .make: try await createCA(&store)
-            case .trust(let names, let caSet): try await trust(store.bundle(of: caSet), on: names)
+            case .trust(let names, let caSet):
+                if role == .client, caSet == [store.names.current] { try await revokeBeforeRestart(store) }
+                try await trust(store.bundle(of: caSet), on: names)
             case .activate: try await activate(&store)
             case .reissue(let names): try await reissue(names)
             case .wait(let clients):
@@ -444,7 +446,7 @@ private struct CARotationSteps: Sendable {
         let replaced = outdated.filter { one in
             credentials.contains {
                 $0.owner == one.owner && $0.connector == one.connector && !old.contains($0.serial)
-                    && (applications?.seesClients != true || applications?.hasAdopted($0) == true)
+                    && applications?.canSwitch(to: $0) != false
             }
         }
         let names = Dictionary(credentials.map { ($0.serial, $0.application ?? "") }) { first, _ in first }
@@ -479,6 +481,14 @@ private struct CARotationSteps: Sendable {
         return try (cas.issuedIndex.all(now: cas.now) + operation.record.issued).filter {
             $0.ca == role.rawValue && !$0.belongsToHost && $0.notAfter > cas.now && !revoked.contains($0.serial)
         }
+    }
+
+    /// etcd is about to be restarted. If the applications' old certificates were revoked afterwards, it would seem to need that again.
+    private func revokeBeforeRestart(_ store: CAStore) async throws {
+        guard inventory.engine != .covey, case let old = try store.previousOperatorSerials() else { return }
+        let renewed = operation.record.credentials.filter { !old.contains($0.serial) }.map(\.owner)
+        let superseded = operation.record.credentials.filter { old.contains($0.serial) && renewed.contains($0.owner) }
+        if !superseded.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(superseded, now: now) } }
     }
 
     /// So that the record does not list anybody whom the rotation has shut out.

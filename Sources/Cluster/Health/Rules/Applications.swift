@@ -80,8 +80,13 @@ package struct Applications {
 
     /// Whether the application has loaded this credential, or does so for its next connection. A connector's own use shows only that the
     /// files are in place, which is enough for the kinds that read them again.
-    package func hasAdopted(_ credential: AgentPB.IssuedCertificate) -> Bool {
+    private func hasAdopted(_ credential: AgentPB.IssuedCertificate) -> Bool {
         seen.contains { $0.serial == credential.serial && (!$0.isProbe || rereadsFiles(credential)) }
+    }
+
+    /// Without reports, a copy is trusted to be installed. A connector's application may not know that it has a new certificate.
+    package func canSwitch(to credential: AgentPB.IssuedCertificate) -> Bool {
+        seesClients ? hasAdopted(credential) : credential.connector.isEmpty || rereadsFiles(credential)
     }
 
     package func rereadsFiles(_ credential: AgentPB.IssuedCertificate) -> Bool {
