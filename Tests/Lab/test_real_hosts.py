@@ -260,9 +260,9 @@ def test_a_connector_survives_a_reboot_and_is_removed(site, options):
     site.describe(None, "auth: {enabled: true}")
     site.create()
     host, unit = site.extra, "covey-connector@app"
-    host.put(options.covey, "/root/covey", mode=0o755)
-    sh(host, "useradd app; install /root/covey /usr/local/bin/etcdctl")
-    connect = f"umask 077; /root/covey connect app {site.hosts[0].address} --user app"
+    host.put(options.covey, "/usr/bin/covey", mode=0o755)
+    sh(host, "useradd app; install /usr/bin/covey /usr/local/bin/etcdctl")
+    connect = f"umask 077; covey connect app {site.hosts[0].address} --user app"
     done = host.run(["sh", "-c", connect])
     site.edit("spec:\n", "spec:\n" + done.stderr[done.stderr.index("  applications:"):])
     site.run("covey apply")
@@ -278,6 +278,7 @@ def test_a_connector_survives_a_reboot_and_is_removed(site, options):
     # Like Patroni, which releases its lock when it stops.
     sh(host, f"cat > /root/stop <<'END'\n{done.stdout}etcdctl put /app/stopping 1 && etcdctl put /app/stopped yes\nEND")
     sh(host, "systemd-run --remain-after-exit -p After=network.target -p 'ExecStop=/bin/sh /root/stop' true")
+    sh(host, "mv /usr/bin/covey /root/covey; rm -rf /opt/covey")
     host.wait_rebooted(host.reboot())
     until(lambda: "3 of 3" in host.property(unit, "StatusText"), 60, "the connector has not returned")
     host.run(put)

@@ -10,8 +10,8 @@ import Rules
 import Systemd
 
 struct ConnectorUnit {
-    /// For a binary that was started from a home directory or a download. SELinux lets systemd run it here.
-    private static let copyOfBinary = InstallationLayout.releases + "/connector/covey"
+    /// A copy, which outlives a download, a package and an agent on the same host. SELinux lets systemd run it here.
+    private static let binary = "/opt/covey-connector/bin/covey"
 
     let directory: ConnectorDirectory
     private let application: String
@@ -50,9 +50,9 @@ struct ConnectorUnit {
     func install(_ state: AgentPB.ConnectorState, isChanged: Bool) throws {
         if SystemAccount.ids(user) == nil { try Self.run("systemd-sysusers", "--inline", "u \(user) - \"Covey connector\"") }
         guard let owner = SystemAccount.ids(user) else { throw OperationError(text: "the user \(user) could not be created") }
-        let binary = try installBinary()
-        let text = Array(UnitFiles.connector(of: application, user: user, binary: binary, directory: directory.path).utf8)
-        if try isChanged || FileSystem.readIfExists(path) != text || !runs(binary) {
+        try installBinary()
+        let text = Array(UnitFiles.connector(of: application, user: user, binary: Self.binary, directory: directory.path).utf8)
+        if try isChanged || FileSystem.readIfExists(path) != text || !runsInstalledBinary() {
             if try FileSystem.exists(path) { try Self.run("systemctl", "stop", name) }
             try FileSystem.makeDirectories(ConnectorDirectory.parent, mode: 0o755)
             try FileSystem.makeDirectories(directory.path)
@@ -72,26 +72,22 @@ struct ConnectorUnit {
         if try FileSystem.entryExists(directory.path) { try FileSystem.removeTree(directory.path) }
         try FileSystem.remove(path)
         try Self.run("systemctl", "daemon-reload")
-        if try FileSystem.namesIfExists(in: ConnectorDirectory.parent).isEmpty { try FileSystem.remove(Self.copyOfBinary) }
+        if try FileSystem.namesIfExists(in: ConnectorDirectory.parent).isEmpty { try FileSystem.remove(Self.binary) }
         TerminalOutput.data("The connector of \(application) is removed. Delete its entry from the inventory too.\n")
     }
 
-    /// False if the file has been replaced since the unit was started, perhaps by a package or for another connector.
-    private func runs(_ binary: String) throws -> Bool {
+    /// False if the file has been replaced since the unit was started, perhaps for another connector.
+    private func runsInstalledBinary() throws -> Bool {
         let output = try PipedProcess.run(["systemctl", "show", "--property=MainPID", "--value", name], input: []).output
         let process = String(decoding: output.prefix { $0 != UInt8(ascii: "\n") }, as: UTF8.self)
-        return try FileSystem.exists("/proc/\(process)/exe") && FileSystem.linkTarget("/proc/\(process)/exe") == binary
+        return try FileSystem.exists("/proc/\(process)/exe") && FileSystem.linkTarget("/proc/\(process)/exe") == Self.binary
     }
 
-    private func installBinary() throws -> String {
-        let own = try FileSystem.linkTarget("/proc/self/exe")
-        if InstallationLayout.allCases.map(\.binary).contains(own) { return own }
-        let content = try FileSystem.read(own, bytesMax: 1 << 30)
-        if try !FileSystem.exists(Self.copyOfBinary) || FileSystem.read(Self.copyOfBinary, bytesMax: 1 << 30) != content {
-            try FileSystem.makeDirectories(FileSystem.parent(of: Self.copyOfBinary), mode: 0o755)
-            try FileSystem.write(content, to: Self.copyOfBinary, mode: 0o755)
-        }
-        return Self.copyOfBinary
+    private func installBinary() throws {
+        let content = try FileSystem.read("/proc/self/exe", bytesMax: 1 << 30)
+        guard try !FileSystem.exists(Self.binary) || FileSystem.read(Self.binary, bytesMax: 1 << 30) != content else { return }
+        try FileSystem.makeDirectories(FileSystem.parent(of: Self.binary), mode: 0o755)
+        try FileSystem.write(content, to: Self.binary, mode: 0o755)
     }
 
     private static func load(_ directory: ConnectorDirectory) throws -> AgentPB.ConnectorState? {
