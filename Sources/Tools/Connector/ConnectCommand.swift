@@ -129,7 +129,11 @@ package struct ConnectCommand {
                 throw OperationError(text: "\(directory.path) has a key of another type than P-256")
             }
             state = .init(application: name, uid: state.uid, key: state.key, password: secret.password, entry: entry.text, bundle: ca.pem)
-            if old != nil { TerminalOutput.error("! the entry has changed, so this host has no access until the new one is applied\n") }
+            if old != nil {
+                let edit =
+                    kind.usesPassword ? "give the application the NEW USER AND PASSWORD below, and restart it" : "RESTART the application"
+                TerminalOutput.error("! the entry has changed, so this host has no access until you apply the new one. Then \(edit)\n")
+            }
         }
         state.kind = kind.rawValue
         state.cluster = bulletin.cluster.reported

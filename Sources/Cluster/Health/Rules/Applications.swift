@@ -289,8 +289,10 @@ package struct Applications {
         }
         // A connector takes a new CA only with the signature of one that it has.
         for name in inventory.applications.filter({ !$0.connectors.isEmpty }).map(\.name) where !isTrusted(ca) {
-            let advice = "Afterwards, run on their hosts, and apply the new entries: \(Remedy.connect(application: name))"
-            found.append(("the connectors of \(name)", "they cannot verify the new CA. \(advice)"))
+            let text =
+                "they cannot verify the new CA. To avoid this, introduce it in steps: docs/how-to/use-your-own-ca.md. Otherwise they "
+                + "need new entries, and the applications a RESTART with a new configuration. To get both, run on their hosts afterwards"
+            found.append(("the connectors of \(name)", "\(text): \(Remedy.connect(application: name))"))
         }
         // The first CA of a bundle issues.
         if bundles.contains(where: { $0.first != ca }) {
