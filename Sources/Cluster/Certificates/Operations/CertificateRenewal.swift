@@ -17,12 +17,14 @@ package struct CertificateRenewal: Procedure {
         if Self.newOwnCAs(inventory, view, coordinator.environment).isEmpty {
             try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
         }
-        guard let issuer = coordinator.environment.certificates, let ca = issuer.fingerprint(.client),
-            let applications = Applications(view, now: coordinator.environment.runtime.now)
-        else { return Proposal() }
+        guard let issuer = coordinator.environment.certificates, let ca = issuer.fingerprint(.client) else { return Proposal() }
         let trusted = try issuer.trustedFingerprints(.client)
         let leavesOwnCA = inventory.voters.allSatisfy { view.agents[$0.name]?.clientTrustDigests.first.map(trusted.contains) != true }
         guard inventory.clientCA.files != nil || leavesOwnCA else { return Proposal() }
+        // The given view may lack the members' clients.
+        var detailed = view
+        detailed.members = await coordinator.reader.probeMembers(isDetailed: true).members
+        guard let applications = Applications(detailed, now: coordinator.environment.runtime.now) else { return Proposal() }
         return Proposal(impact: Impact(losses: applications.losses(ifIssuedBy: ca, trusting: trusted)))
     }
 
