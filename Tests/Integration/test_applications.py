@@ -284,6 +284,9 @@ def test_no_client_is_a_peer_although_both_have_the_same_ca(env, directory, kind
     admit(cluster, app)
     for client in (app, Copied(cluster, "hand"), cluster.operator):
         assert cluster.n1.accepts("client", client.client_credentials()) and not cluster.n1.accepts("peer", client.client_credentials())
+    former = [cluster.n1.credentials(name).copy(f"{directory}/former-{name}") for name in ("client", "server", "peer")]
+    cluster.operator.covey("member", "replace", "n1", "n2", "--yes")
+    assert not any(cluster.n2.accepts(port, one, source=cluster.n1) for port in ("client", "peer") for one in former)
 
 
 @pytest.mark.parametrize("kind", ENGINES)

@@ -10,6 +10,7 @@ import Rules
 
 package struct RevocationLists {
     private static let validitySeconds: Int64 = 10 * 365 * 86_400
+    private static let randomSerialDigitsMin = 16
     private let machine: Machine
 
     package init(_ machine: Machine) { self.machine = machine }
@@ -30,7 +31,11 @@ package struct RevocationLists {
         #if PLANTED_DEFECTS
             let revoked = revoked.filter { !PlantedDefect.revokeLeavesOnly.isPlanted || $0.ca == CAKind.agent.rawValue }
         #endif
-        for (ca, path) in lists { try write(revoked.filter { $0.ca == ca.rawValue }.map(\.serial), to: path) }
+        // Clients and peers may have the same CA. Only a short serial number, from a counter, can belong to two certificates.
+        let shared = revoked.filter { $0.ca != CAKind.agent.rawValue && $0.serial.count >= Self.randomSerialDigitsMin }
+        for (ca, path) in lists {
+            try write((revoked.filter { $0.ca == ca.rawValue } + (ca == .agent ? [] : shared)).map(\.serial), to: path)
+        }
     }
 
     /// Lets the agent open its port before it has a record. An existing list is kept, because the record may only be unreadable.
