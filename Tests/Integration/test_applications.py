@@ -277,6 +277,29 @@ def test_a_shared_ca_that_cannot_keep_an_application_from_the_peers_certifies_no
         assert "could act as a member" in cluster.operator.covey(*words, code=(1, 3))
 
 
+@long
+def test_peers_cannot_move_to_a_ca_that_does_not_keep_applications_out(env, directory):
+    ca, peers = create_ca(f"{directory}/own", "nameConstraints=excluded;IP:0.0.0.0/255.0.0.0"), create_ca(f"{directory}/peers")
+    client, peer = ("{mode: files, certificate: %s, key: {file: %s}}" % (one.certificate, one.key) for one in (ca, peers))
+    cluster = Deployment(env, directory, voters=1, tls=f"{{clientCA: {client}, peerCA: {peer}}}").bootstrap()
+    Copied(cluster, "hand")
+    peers.certificate.write_text(peers.certificate.read_text() + ca.certificate.read_text())
+    assert "could act as a member" in cluster.operator.covey("certs", "renew", "--yes", code=(1, 3))
+
+
+def test_patroni_gets_no_bundle_without_its_root(env, directory):
+    own, root, issuing = create_ca(f"{directory}/own"), create_ca(f"{directory}/root"), Credentials.at(f"{directory}/issuing")
+    openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2000", "-subj", "/CN=issuing",
+            "-keyout", issuing.key, "-out", issuing.certificate, "-CA", root.certificate, "-CAkey", root.key)
+    tls = "{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key)
+    cluster = Deployment(env, directory, voters=1, tls=tls).bootstrap()
+    admit(cluster, Connected(cluster, "shop", "patroni"))
+    own.certificate.write_text(own.certificate.read_text() + issuing.certificate.read_text())
+    assert "Patroni cannot verify" in cluster.operator.covey("certs", "renew", "--yes", code=(1, 3))
+    own.certificate.write_text(own.certificate.read_text() + root.certificate.read_text())
+    cluster.operator.covey("certs", "renew")
+
+
 @pytest.mark.parametrize("kind", ENGINES)
 def test_no_client_is_a_peer_although_both_have_the_same_ca(env, directory, kind):
     cluster = with_one_ca(env, directory, server=server_setting(env, kind))

@@ -41,10 +41,8 @@ package struct ApplicationCertificates {
             validitySeconds: min(seconds ?? left, left))
         template.setUnits(uid: cas.inventory.uid)
         if !passwordHash.isEmpty { template.units.append("application:" + name) }
-        if try !template.excludeFromPeerPorts(issuer: issuer), try peersMayTrust(issuer.certificate) {
-            let advice = "Give the peers a CA of their own, or permit that address: docs/how-to/use-your-own-ca.md"
-            throw .library(what: name, reason: "it could act as a member, because the client CA must not certify 0.0.0.0. \(advice)")
-        }
+        try checkOwnCA(needsRoots: !passwordHash.isEmpty, now: now)
+        try template.excludeFromPeerPorts(issuer: issuer)
         let leaf = try issuer.issue(template, for: key)
         var credential = AgentPB.IssuedCertificate(leaf, by: .client, owner: owner)
         credential.notBefore = leaf.notBefore
@@ -53,6 +51,22 @@ package struct ApplicationCertificates {
         let others = try Certificate.chain(pem: cas.bundleForClients).map(\.fingerprint).filter { $0 != issuer.certificate.fingerprint }
         credential.cas = ([issuer.certificate.fingerprint] + others).map { Hexadecimal.encode($0) }
         return (leaf, credential)
+    }
+
+    /// Refuses files of the user's with which an application could not connect, or could do too much.
+    private func checkOwnCA(needsRoots: Bool, now: Int64) throws(PKIError) {
+        guard let path = cas.inventory.clientCA.files?.certificate, let issuer = cas.localCA(.client) else { return }
+        let guide = "docs/how-to/use-your-own-ca.md"
+        let bundle = try Certificate.chain(pem: cas.bundle(.client))
+        // Before Python 3.13, a chain must end with a self-signed certificate.
+        if needsRoots, let orphan = bundle.first(where: { one in !bundle.contains { $0.subject == one.issuer } }) {
+            throw .library(what: path, reason: "Patroni cannot verify \(orphan.subject) without \(orphan.issuer). Append that CA: \(guide)")
+        }
+        var trial = CertificateTemplate(commonName: "trial", usages: [.client], now: now, validitySeconds: 60)
+        if try !trial.excludeFromPeerPorts(issuer: issuer), try peersMayTrust(issuer.certificate) {
+            let advice = "Give the peers a CA of their own, or permit that address: \(guide)"
+            throw .library(what: path, reason: "an application could act as a member, because this CA must not certify 0.0.0.0. \(advice)")
+        }
     }
 
     private func peersMayTrust(_ ca: Certificate) throws(PKIError) -> Bool {
@@ -64,6 +78,10 @@ package struct ApplicationCertificates {
     }
 
     func update(_ inventory: Inventory, _ record: ClusterRecord?, now: Int64) throws -> ConnectorUpdate {
+        // The files may have changed since the credentials were issued.
+        let ended = record.map { AgentPB.IssuedCertificate.ended(in: $0, by: inventory) } ?? []
+        let valid = (record?.credentials ?? []).filter { $0.notAfter > now && !ended.contains($0) }
+        if !valid.isEmpty { try checkOwnCA(needsRoots: valid.contains { !$0.passwordHash.isEmpty }, now: now) }
         var update = ConnectorUpdate()
         let published = record?.connectorTrust ?? []
         guard inventory.applications.contains(where: { !$0.connectors.isEmpty }) else {

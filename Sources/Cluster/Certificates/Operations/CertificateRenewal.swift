@@ -21,6 +21,8 @@ package struct CertificateRenewal: Procedure {
         let trusted = try issuer.trustedFingerprints(.client)
         let leavesOwnCA = inventory.voters.allSatisfy { view.agents[$0.name]?.clientTrustDigests.first.map(trusted.contains) != true }
         guard inventory.clientCA.files != nil || leavesOwnCA else { return Proposal() }
+        // What the last step would refuse must be refused before the first.
+        _ = try issuer.connectorUpdate(inventory, view.record?.content)
         // The given view may lack the members' clients.
         var detailed = view
         detailed.members = await coordinator.reader.probeMembers(isDetailed: true).members
