@@ -86,7 +86,7 @@ package struct ConnectCommand {
             try FileSystem.makeDirectories(directory.path)
             try directory.save(state)
         }
-        show(state, kind)
+        show(state, kind, isAdmitted: !state.certificate.isEmpty && !bulletin.certificate.isEmpty)
     }
 
     /// A spare has no CA to show, but knows the members.
@@ -162,7 +162,7 @@ package struct ConnectCommand {
         return port
     }
 
-    private func show(_ state: AgentPB.ConnectorState, _ kind: Application.Kind) {
+    private func show(_ state: AgentPB.ConnectorState, _ kind: Application.Kind, isAdmitted: Bool) {
         var configuration = ApplicationConfiguration(
             kind, cluster: state.cluster, endpoints: ["https://127.0.0.1:\(state.port)"], files: directory.files)
         configuration.login = state.login
@@ -177,7 +177,7 @@ package struct ConnectCommand {
             ])
         }
         TerminalOutput.data(text)
-        guard state.certificate.isEmpty else { return TerminalOutput.error("The inventory has admitted this host: \(state.entry)\n") }
+        guard !isAdmitted else { return TerminalOutput.error("The inventory has admitted this host: \(state.entry)\n") }
         let prefix = kind == .patroni ? "/service/\(name)/" : "/\(name)/"
         let keys = kind == .kubernetes ? "" : "      write: [\(prefix)]\(kind == .patroni ? "    # Patroni's namespace and scope" : "")\n"
         TerminalOutput.error(

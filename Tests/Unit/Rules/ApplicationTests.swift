@@ -105,6 +105,9 @@ import Testing
             try applications(both[0], both[1], seen: [.init(serial: serial, isProbe: true)]).symptoms.map(\.code)
         }
         #expect(reports == [[.applicationExpiry], []])
+        var lasting = both[0]
+        lasting.notAfter = both[1].notAfter
+        #expect(try applications(lasting, both[1], seen: [.init(serial: "1", isProbe: true)]).symptoms.map(\.code) == [.applicationExpiry])
         // Its lifetime has been shortened.
         #expect(try applications(both[1], both[0]).symptoms.map(\.remedies) == [[.apply]])
     }

@@ -77,7 +77,8 @@ package struct ConnectorSteps: Sendable {
             let view = await operation.probeMembers(isDetailed: true)
             guard let applications = Applications(view, now: operation.runtime.now), applications.seesClients else {
                 let advice = "check the connectors on their hosts, and restart applications that read their certificate only once"
-                return operation.console.log("these members do not report their clients, so \(advice)")
+                operation.console.log("these members do not report their clients, so \(advice)")
+                return try await operation.runtime.pause(.seconds(Self.fetchSeconds / 2), before: "the connectors have their certificates")
             }
             late.removeAll { applications.hasSeen($0.serial) }
             if operation.runtime.monotonic >= end {

@@ -394,11 +394,15 @@ package struct Applications {
     private var unfetchedCertificates: [Symptom] {
         newest.filter { !$0.connector.isEmpty && !hasSeen($0.serial) }.compactMap { successor in
             let older = record.credentials.filter { $0.connector == successor.connector }
-            guard let old = older.last(where: { one in seen.contains { $0.serial == one.serial && $0.age < Self.connectorTimeMax } }),
-                let state = expiry(old.notBefore, old.notAfter)
-            else { return nil }
+            guard let old = older.last(where: { one in seen.contains { $0.serial == one.serial && $0.age < Self.connectorTimeMax } }) else {
+                return nil
+            }
+            // A certificate is valid from five minutes before it was issued.
+            let isLate = now - successor.notBefore > 300 + 2 * Self.connectorTimeMax
+            guard let state = expiry(old.notBefore, old.notAfter) ?? (isLate ? "is outdated" : nil) else { return nil }
             let text = "the certificate of \(holder(of: old)) \(state), and its connector has not fetched the new one"
-            return Symptom(.applicationExpiry, .degraded, "\(text). \(Self.adviceToOpenPorts)")
+            let again = Remedy.connect(application: old.application ?? "")
+            return Symptom(.applicationExpiry, .degraded, "\(text). \(Self.adviceToOpenPorts), or run there", [again])
         }
     }
 
