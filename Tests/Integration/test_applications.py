@@ -598,8 +598,24 @@ def test_a_cluster_with_connectors_moves_to_the_users_own_ca(env, directory):
     admit(cluster, app)
 
     cluster.operator.configure(tls=None)
-    assert "covey certs renew" in cluster.operator.covey("apply", "--yes") and app.works("a")
-    assert "CUTS OFF app" in cluster.operator.covey("certs", "renew", code=3)
+    assert "Keep mode files" in cluster.operator.covey("apply", "--yes", code=3) and app.works("a")
+
+
+@long
+def test_a_move_to_the_users_own_ca_is_given_up_in_steps(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, app, new = cluster.operator, Connected(cluster, "app"), create_ca(f"{directory}/new")
+    admit(cluster, app)
+    own = Credentials.at(operator.state / "main/pki/client-ca").copy(f"{directory}/own")
+    original = own.certificate.read_text()
+    operator.configure(tls="{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key))
+    operator.covey("apply")
+    for bundle in (original + new.certificate.read_text(), original):
+        own.certificate.write_text(bundle)
+        operator.covey("certs", "renew", "--yes")
+    operator.configure(tls=None)
+    operator.covey("apply", "--yes")
+    assert app.works("a")
 
 
 def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory):

@@ -17,9 +17,8 @@ package struct ConnectorSteps: Sendable {
     static func check(_ target: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) -> Bool {
         if let issuer = environment.certificates, !issuer.lostCAs.contains(.client) {
             guard try !issuer.connectorUpdate(target, view.record?.content).isEmpty else { return false }
-            // After a change of the mode, the renewal that removes the obstacle needs this inventory in effect.
-            let keepsOwnCA = target.clientCA.files != nil && view.record?.inventory.inventory.clientCA == target.clientCA
-            if keepsOwnCA, let obstacle = try obstacle(target, view, issuer) {
+            // The renewal that removes the obstacle needs an inventory in effect that names the CA's files.
+            if let obstacle = try obstacle(target, view, issuer), view.record?.inventory.inventory.clientCA == target.clientCA {
                 throw OperationError(.refused, text: "APPLICATIONS: \(obstacle)")
             }
             try environment.checkOwnClock(view)
@@ -33,14 +32,14 @@ package struct ConnectorSteps: Sendable {
                 + "this change: \(Remedy.show(.operators))")
     }
 
-    /// The user may have changed the files of their own CA, or left it for Covey's. The members must follow that before the connectors do.
+    /// The user may have changed the files of their own CA. The members must follow that before the connectors do.
     private static func obstacle(_ inventory: Inventory, _ view: ClusterView, _ issuer: any CertificateIssuer) throws(OperationError)
         -> String?
     {
+        guard inventory.clientCA.files != nil else { return nil }
         let own = Set(try issuer.trustedFingerprints(.client))
         let behind = view.record?.activeMembership?.voters.first { voter in
-            guard let digests = view.agents[voter.name]?.clientTrustDigests, let issuing = digests.first else { return false }
-            return inventory.clientCA.files != nil ? Set(digests) != own : !own.contains(issuing)
+            view.agents[voter.name].map { !$0.clientTrustDigests.isEmpty && Set($0.clientTrustDigests) != own } == true
         }
         return behind.map {
             "connectors get nothing new while \($0.name) has other client CAs than this machine. "
@@ -48,14 +47,14 @@ package struct ConnectorSteps: Sendable {
         }
     }
 
-    /// Returns whether a connector has a new certificate to fetch. A rotation orders its steps by itself.
+    /// Returns whether a connector has a new certificate to fetch.
     @discardableResult
-    package func certify(isRotating: Bool = false) async throws(OperationError) -> Bool {
+    package func certify() async throws(OperationError) -> Bool {
         guard let issuer = operation.environment.certificates,
             case let update = try issuer.connectorUpdate(operation.inventory, operation.record), !update.isEmpty
         else { return false }
         let view = await operation.observe(.hosts)
-        if !isRotating, let obstacle = try Self.obstacle(operation.inventory, view, issuer) {
+        if let obstacle = try Self.obstacle(operation.inventory, view, issuer) {
             operation.console.log("! \(obstacle)")
             return false
         }

@@ -246,7 +246,7 @@ private struct CARotationSteps: Sendable {
             try await share()
             if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
             if role == .agent, store.previous != nil { try await recordBackupCAs(store) }
-            if role == .client { try await ConnectorSteps(operation).certify(isRotating: true) }
+            if role == .client { try await ConnectorSteps(operation).certify() }
             let hosts = try await trustedCAs(store)
             let mayBegin = store.names.current == rotation.from || issuer.cas.localCA(role) == nil
             guard CARotation.stage(store.names, hosts) ?? .trust <= last else { return }
@@ -327,7 +327,7 @@ private struct CARotationSteps: Sendable {
         try store.markPreviousAsUnused()
         try await share()
         try reloadCredentials()
-        try await ConnectorSteps(operation).certify(isRotating: true)
+        try await ConnectorSteps(operation).certify()
     }
 
     /// Hosts prune only the backups that they can verify.

@@ -17,10 +17,9 @@ package struct CertificateRenewal: Procedure {
         if Self.newOwnCAs(inventory, view, coordinator.environment).isEmpty {
             try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
         }
-        guard let issuer = coordinator.environment.certificates, let ca = issuer.fingerprint(.client) else { return Proposal() }
+        guard inventory.clientCA.files != nil, let issuer = coordinator.environment.certificates, let ca = issuer.fingerprint(.client)
+        else { return Proposal() }
         let trusted = try issuer.trustedFingerprints(.client)
-        let leavesOwnCA = inventory.voters.allSatisfy { view.agents[$0.name]?.clientTrustDigests.first.map(trusted.contains) != true }
-        guard inventory.clientCA.files != nil || leavesOwnCA else { return Proposal() }
         // What the last step would refuse must be refused before the first.
         _ = try issuer.connectorUpdate(inventory, view.record?.content)
         // The given view may lack the members' clients.
@@ -28,6 +27,21 @@ package struct CertificateRenewal: Procedure {
         detailed.members = await coordinator.reader.probeMembers(isDetailed: true).members
         guard let applications = Applications(detailed, now: coordinator.environment.runtime.now) else { return Proposal() }
         return Proposal(impact: Impact(losses: applications.losses(ifIssuedBy: ca, trusting: trusted)))
+    }
+
+    /// Only in mode `files` does a renewal give members another bundle, so the user's CAs must have left it before the mode changes.
+    static func checkOwnCAsAreRetired(for target: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) {
+        guard let record = view.record, let voters = record.activeMembership?.voters else { return }
+        for role in CARole.issuedByCovey(target) where role.settings(target).files == nil {
+            guard let path = role.settings(record.inventory.inventory).files?.certificate else { continue }
+            let own = try environment.certificates?.trustedFingerprints(role) ?? []
+            let bundles = voters.map { view.agents[$0.name].map { role == .client ? $0.clientTrustDigests : $0.peerTrustDigests } }
+            guard bundles.contains(where: { $0?.allSatisfy(own.contains) != true }) else { continue }
+            throw OperationError(
+                .refused,
+                text: "CERT: members may still trust a \(role.rawValue) CA from \(path). Keep mode files for spec.tls.\(role.rawValue)CA, "
+                    + "until you have rotated to Covey's CA alone on all of them: docs/how-to/use-your-own-ca.md")
+        }
     }
 
     /// The user's CAs that the members do not trust yet, and whose bundle has another one. If the old key is lost, the new CA has to come

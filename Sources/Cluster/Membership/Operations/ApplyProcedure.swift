@@ -205,6 +205,7 @@ package final class ApplyProcedure: Procedure {
         desired.hadData = try coordinator.environment.certificates?.isInherited() ?? false
         desired.mayRevoke = coordinator.environment.signatures.principal.isOperator
         desired.now = coordinator.environment.runtime.now
+        try CertificateRenewal.checkOwnCAsAreRetired(for: target.inventory, view, coordinator.environment)
         desired.certifiesConnectors = try ConnectorSteps.check(target.inventory, view, coordinator.environment)
         desired.undoesChanges = desired.mayRevoke && self.target != nil && coordinator.undoesChanges
         if coordinator.environment.signatures.principal.isOperator, self.target != nil, let record = view.record {
