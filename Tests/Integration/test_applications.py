@@ -576,6 +576,11 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
         assert copy.works("a") and app.works("a")
         assert re.search("CUTS OFF app on web1: unless .* RESTART", renew(new, code=3).output)
         responses.cancel()
+    put(new, old)
+    late = Connected(cluster, "app", host="web2")
+    admit(cluster, app, late)
+    until(lambda: late.files()[0].read_text().count("BEGIN") == 2 and late.works("a"), "a new connector lacks the bundle")
+    put(new)
     until(lambda: cluster.operator.covey("certs", "renew", code=(0, 3)).code == 0, "the application is still named")
     assert copy.works("a") and app.works("a")
 

@@ -92,7 +92,9 @@ package struct ApplicationCertificates {
         let history = try published.map { try AgentPB.ConnectorTrust(decoding: $0.payload) }
         func fingerprints(_ bundle: [UInt8]) throws -> Set<[UInt8]> { Set(try Certificate.chain(pem: bundle).map(\.fingerprint)) }
         let current = try fingerprints(cas.bundleForClients)
-        if let uid = record?.uid, try history.last.map({ try fingerprints($0.bundle) }) != current {
+        // A new connector knows only the CA that issues. With the user's CAs, that changes while the set stays the same.
+        let hasOtherSigner = cas.inventory.clientCA.files != nil && published.last?.verified(by: [ca.certificate]) == nil
+        if let uid = record?.uid, try hasOtherSigner || history.last.map({ try fingerprints($0.bundle) }) != current {
             let payload = AgentPB.ConnectorTrust(uid: uid, number: max(now, (history.last?.number ?? 0) + 1), bundle: cas.bundleForClients)
             update.trust = published.suffix(Self.trustEntriesMax - 1) + [try AgentPB.SignedConnectorTrust(payload, by: ca.key)]
         }
