@@ -242,8 +242,8 @@ def test_etcd_is_restarted_after_it_has_learned_of_a_revocation(site, etcd35, op
         host.put(f"{etcd35}/etcd", "/usr/local/bin/etcd", mode=0o755)
     site.describe(None, "server: {engine: etcd, binary: /usr/local/bin/etcd}")
     site.create()
-    site.extra.put(options.covey, "/root/covey", mode=0o755)
-    printed = site.extra.run(["/root/covey", "connect", "app", site.hosts[0].address]).stderr
+    site.extra.put(options.covey, "/srv/covey", mode=0o755)
+    printed = site.extra.run(["/srv/covey", "connect", "app", site.hosts[0].address]).stderr
     entry, late = printed[printed.index("  applications:"):], site.hosts[2]
     site.edit("spec:\n", "spec:\n" + entry)
     site.run("covey apply")
@@ -278,13 +278,13 @@ def test_a_connector_survives_a_reboot_and_is_removed(site, options):
     # Like Patroni, which releases its lock when it stops.
     sh(host, f"cat > /root/stop <<'END'\n{done.stdout}etcdctl put /app/stopping 1 && etcdctl put /app/stopped yes\nEND")
     sh(host, "systemd-run --remain-after-exit -p After=network.target -p 'ExecStop=/bin/sh /root/stop' true")
-    sh(host, "mv /usr/bin/covey /root/covey; rm -rf /opt/covey")
+    sh(host, "mv /usr/bin/covey /srv/covey; rm -rf /opt/covey")
     host.wait_rebooted(host.reboot())
     until(lambda: "3 of 3" in host.property(unit, "StatusText"), 60, "the connector has not returned")
     host.run(put)
     assert "yes" in sh(host, done.stdout + "etcdctl get /app/stopped")
 
-    sh(host, "/root/covey connect app --remove")
+    sh(host, "/srv/covey connect app --remove")
     assert sh(host, "find /etc/systemd /var/lib/covey-connector /opt -path '*connector*' ! -type d") == ""
     site.wait_for_status("application.connector")
 
@@ -294,8 +294,8 @@ def test_the_last_member_that_a_connector_reaches_is_not_removed_unasked(site, o
     site.add_spare()
     site.create()
     host = site.extra
-    host.put(options.covey, "/root/covey", mode=0o755)
-    done = host.run(["/root/covey", "connect", "app", site.hosts[0].address])
+    host.put(options.covey, "/srv/covey", mode=0o755)
+    done = host.run(["/srv/covey", "connect", "app", site.hosts[0].address])
     site.edit("spec:\n", "spec:\n" + done.stderr[done.stderr.index("  applications:"):])
     site.run("covey apply")
     until(lambda: "3 of 3" in host.property("covey-connector@app", "StatusText"), 60, "the connector does not reach all members")
