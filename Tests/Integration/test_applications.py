@@ -623,6 +623,22 @@ def test_a_move_to_the_users_own_ca_is_given_up_in_steps(env, directory):
     assert app.works("a")
 
 
+@long
+def test_a_move_to_the_users_own_ca_keeps_the_cross_certificates_of_a_rotation(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, app = cluster.operator, Connected(cluster, "app", kind="kubernetes")
+    admit(cluster, app)
+    first = shutil.copy(app.files()[0], directory)
+    operator.covey("certs", "rotate-ca", "client", "--yes")
+    own = Credentials.at(operator.state / "main/pki/client-ca").copy(f"{directory}/own")
+    operator.configure(tls="{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key))
+    operator.covey("apply")
+    own.certificate.write_text(own.certificate.read_text() + create_ca(f"{directory}/new").certificate.read_text())
+    operator.covey("certs", "renew")
+    app.settings["ETCDCTL_CACERT"] = first
+    assert app.works("a")
+
+
 def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory):
     cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION).bootstrap()
     operator = cluster.operator

@@ -79,12 +79,16 @@ package struct ClusterCAs: Sendable {
         for kind in [CAKind.agent, .client, .peer] {
             let settings = CARole(rawValue: kind.rawValue)?.settings(inventory)
             if settings?.files != nil, missingOwnCA != nil { continue }
+            let path = "\(directory.pki)/\(kind.rawValue)-ca"
             if let settings, let external = try ExternalCA(settings, now: now, files) {
                 (issuing[kind], current[kind], bundles[kind]) = (external.ca, external.ca.certificate, external.bundle)
+                // A move to the user's CA begins with a copy of Covey's, on whose cross-certificates running clients may depend.
+                if try files.readIfExists(path + ".crt") == external.ca.certificate.pem {
+                    crossCertificates[kind] = try CAStore(directory.pki, kind, on: directory.disk).crossCertificate
+                }
                 continue
             }
             if let settings, settings.externalDirectory != nil || settings.isNone { continue }
-            let path = "\(directory.pki)/\(kind.rawValue)-ca"
             if try !files.exists(path + ".crt") {
                 guard try !files.exists(path + ".key") else { throw Self.incompletePair(missing: path + ".crt") }
                 guard makesMissing else { throw Self.missingCA(path + ".crt") }
