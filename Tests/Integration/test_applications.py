@@ -548,18 +548,12 @@ def test_a_rotation_waits_for_an_idle_application(env, directory):
 
 @long
 def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
-    def put(*bundle):
-        own.certificate.write_text("".join(ca.certificate.read_text() for ca in bundle))
-        shutil.copy(bundle[0].key, own.key)
-
     def renew(*bundle, options=(), code=0):
         put(*bundle)
         return cluster.operator.covey("certs", "renew", *options, code=code)
 
     old, new, unknown = (create_ca(f"{directory}/{name}") for name in ("old", "new", "unknown"))
-    own = old.copy(f"{directory}/own")
-    tls = "{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key)
-    cluster = Deployment(env, directory, voters=1, tls=tls).bootstrap()
+    cluster, put = with_own_client_ca(env, directory, old, voters=1)
     app, copy = Connected(cluster, "app"), Copied(cluster, "hand")
     admit(cluster, app)
     put(new, old)
@@ -587,6 +581,48 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     assert "CUTS OFF the connectors of app" in renew(unknown, new, options=["--yes"])
     assert "CUTS OFF hand: its certificate is from a CA that leaves" in renew(unknown, options=["--yes"])
     until(lambda: any("hand is from a CA" in one["cause"] for one in findings(cluster, "application.access")), "hand is not reported")
+
+
+def with_own_client_ca(env, directory, ca, **options):
+    """Returns the cluster, and a function that fills its CA files."""
+    def put(*bundle):
+        own.certificate.write_text("".join(ca.certificate.read_text() for ca in bundle))
+        shutil.copy(bundle[0].key, own.key)
+
+    own = ca.copy(f"{directory}/own")
+    tls = "{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key)
+    return Deployment(env, directory, tls=tls, **options).bootstrap(), put
+
+
+@long
+def test_only_a_renewal_puts_the_users_ca_files_into_effect_and_it_includes_the_spares(env, directory):
+    old, new = create_ca(f"{directory}/old"), create_ca(f"{directory}/new")
+    cluster, put = with_own_client_ca(env, directory, old)
+    operator = cluster.operator
+    operator.covey("certs", "distribute-cas")
+    put(old, new)
+    assert "covey certs renew" in operator.covey("member", "replace", "n1", "--with", "n4", "--yes", code=3)
+    assert "covey certs renew" in operator.covey("certs", "distribute-cas", code=3)
+    operator.covey("certs", "renew", "n1")
+    assert [one["host"] for one in findings(cluster, "ca.distrusted")] == ["n1"]
+    for bundle in [(old, new), (new, old), (new,)]:
+        put(*bundle)
+        operator.covey("certs", "renew", "--yes")
+    assert not findings(cluster, "ca.distrusted")
+    (stored,) = cluster.n4.root.rglob("client.bundle")
+    assert stored.read_text() == new.certificate.read_text()
+
+
+@long
+def test_etcd_gets_no_certificates_from_a_ca_that_it_has_not_loaded(env, directory):
+    old, new = create_ca(f"{directory}/old"), create_ca(f"{directory}/new")
+    cluster, put = with_own_client_ca(env, directory, old, voters=1, server=server_setting(env, "etcd35"))
+    put(old, new)
+    cluster.operator.covey("certs", "renew")
+    put(new, old)
+    assert "covey restart" in cluster.operator.covey("certs", "renew", "--yes", code=3)
+    cluster.operator.covey("restart", "--yes", "--soak=0s")
+    cluster.operator.covey("certs", "renew", "--yes")
 
 
 def test_a_cluster_with_connectors_moves_to_the_users_own_ca(env, directory):

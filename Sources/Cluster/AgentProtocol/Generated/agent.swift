@@ -3424,11 +3424,13 @@ package enum AgentPB {
         package var due: Int64 = 0
         package var isExternal: Bool = false
         package var hasOutdatedConstraints: Bool = false
+        package var trustDigests: [String] = []
 
         package init() {}
         package init(
             name: String = "", serial: String = "", issuer: String = "", notBefore: Int64 = 0, notAfter: Int64 = 0,
-            fingerprint: String = "", problem: String = "", due: Int64 = 0, isExternal: Bool = false, hasOutdatedConstraints: Bool = false
+            fingerprint: String = "", problem: String = "", due: Int64 = 0, isExternal: Bool = false, hasOutdatedConstraints: Bool = false,
+            trustDigests: [String] = []
         ) {
             self.name = name
             self.serial = serial
@@ -3440,6 +3442,7 @@ package enum AgentPB {
             self.due = due
             self.isExternal = isExternal
             self.hasOutdatedConstraints = hasOutdatedConstraints
+            self.trustDigests = trustDigests
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3455,12 +3458,14 @@ package enum AgentPB {
                 case 8: try reader.read(&due)
                 case 9: try reader.read(&isExternal)
                 case 10: try reader.read(&hasOutdatedConstraints)
+                case 11: try reader.read(&trustDigests)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(11, trustDigests)
             writer.field(10, hasOutdatedConstraints)
             writer.field(9, isExternal)
             writer.field(8, due)
@@ -3486,6 +3491,7 @@ package enum AgentPB {
                 FieldDescriptor(8, "due", .int64),
                 FieldDescriptor(9, "is_external", .bool),
                 FieldDescriptor(10, "has_outdated_constraints", .bool),
+                FieldDescriptor(11, "trust_digests", .string, .repeated),
             ])
     }
 

@@ -66,6 +66,16 @@ package struct ConnectorSteps: Sendable {
         return !update.credentials.isEmpty
     }
 
+    /// The user restarts the applications next, so by then their files must be in place.
+    func certifyAndWait() async throws(OperationError) {
+        let trust = operation.record.connectorTrust
+        if try await certify() { return try await waitForCertificates() }
+        guard operation.record.connectorTrust != trust else { return }
+        // Nothing shows which CAs a connector has.
+        operation.console.log("connectors that reach an agent have the new CAs within \(Self.fetchSeconds / 2) s")
+        try await operation.runtime.pause(.seconds(Self.fetchSeconds / 2), before: "the connectors have the CAs")
+    }
+
     /// Waits until the connectors use their newest certificates, and then makes their applications do the same. Without that, an open
     /// connection would hide whether an application reads its files again.
     package func waitForCertificates() async throws(OperationError) {

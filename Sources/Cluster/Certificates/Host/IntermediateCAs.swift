@@ -44,6 +44,10 @@ package struct IntermediateCAs {
                 var state = AgentPB.CertificateState(role.rawValue, ca.certificate, problem: try problem(ca, role, inventory))
                 // Not a `problem`, because renewals must go on until an operator replaces it.
                 state.hasOutdatedConstraints = role == .client && ca.certificate.constrainsAddresses
+                if try machine.pki.exists(path(role) + ".bundle") {
+                    let bundle = try machine.parsedFiles.certificates(path(role) + ".bundle")
+                    state.trustDigests = bundle.map { Hexadecimal.encode($0.fingerprint) }
+                }
                 return state
             } catch { return AgentPB.CertificateState(role.rawValue, nil, problem: "cannot be read: \(error)") }
         }

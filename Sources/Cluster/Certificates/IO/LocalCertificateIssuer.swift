@@ -55,7 +55,11 @@ package final class LocalCertificateIssuer: CertificateIssuer {
 
     package func isCurrent(_ intermediate: AgentPB.CertificateState, _ role: CARole) -> Bool {
         guard let ca = cas.currentCA(CAKind(role)) else { return false }
-        return intermediate.issuer == ca.subject && intermediate.notAfter == ca.notAfter
+        guard intermediate.issuer == ca.subject, intermediate.notAfter == ca.notAfter else { return false }
+        // The user edits these bundles, and may give a new CA the name of the old one. Agents of earlier releases report none.
+        guard role.settings(cas.inventory).files != nil, !intermediate.trustDigests.isEmpty else { return true }
+        // The bundle was parsed when it was loaded.
+        return intermediate.trustDigests == (try? trustedFingerprints(role))
     }
 
     package func bundle(_ role: CARole) -> [UInt8] { cas.bundle(CAKind(role)) }

@@ -27,6 +27,20 @@ package struct CertificateProvisioner: Sendable {
         _ = try issuer(for: host, inventory, view, environment)
     }
 
+    /// Only a renewal puts a change of the user's CA files into effect, because only its plan names the clients that this cuts off.
+    static func checkOwnCAsAreInEffect(_ inventory: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) {
+        guard let issuer = environment.certificates, let current = view.record?.inventory.inventory else { return }
+        for role in CARole.allCases {
+            guard let path = role.settings(inventory).files?.certificate else { continue }
+            let (own, bundles) = (try issuer.trustedFingerprints(role), view.trustedCAs(role))
+            guard !bundles.isEmpty, !bundles.values.contains(own) else { continue }
+            let isComplete = bundles.count == view.record?.activeMembership?.voters.count
+            let renew = Remedy.renewCertificates(host: isComplete ? nil : bundles.keys.min())
+            let first = role.settings(current) == role.settings(inventory) ? "First" : "First apply only the change of spec.tls, and"
+            throw OperationError(.refused, text: "CERT: the members have other \(role.rawValue) CAs than \(path). \(first) run: \(renew)")
+        }
+    }
+
     /// Whether the host cannot get its certificates without the key of a CA.
     static func needsIssuer(_ host: String, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment) -> Bool {
         !inventory.renewsOnHosts || !missingIntermediates([host], inventory, view, view.record?.content, environment).isEmpty
@@ -143,20 +157,28 @@ package struct CertificateProvisioner: Sendable {
         // A host that an operator has removed is trusted again only by `covey certs distribute-cas`.
         func wasRemoved(_ host: Inventory.Host) -> Bool { record.revoked.contains { $0.isOfMember && $0.wasIssued(to: host) } }
         for host in inventory.hosts where host.role == .spare && !wasRemoved(host) {
-            do throws(OperationError) { try await installIntermediates([host.name]) } catch {
+            do throws(OperationError) {
+                if CARole.allCases.contains(where: { $0.settings(inventory).files != nil }) {
+                    try Self.checkOwnCAsAreInEffect(inventory, await operation.observe(.hosts), operation.environment)
+                }
+                try await installIntermediates([host.name])
+            } catch {
                 operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: \(Remedy.distributeCAs)")
             }
         }
     }
 
-    /// Replaces the spares' intermediate CAs that have outdated constraints, so that no automatic replacement brings one into use.
+    /// Replaces the spares' outdated intermediate CAs, so that no automatic replacement brings one into use.
     func updateIntermediatesOfSpares() async throws(OperationError) {
-        guard operation.environment.certificates != nil else { return }
+        guard let issuer = operation.environment.certificates else { return }
         let view = await operation.observe(.hosts)
         let spares = inventory.hosts.filter { $0.role == .spare }.map(\.name).filter { name in
             // The record decides, because a host whose CAs were revoked must not get new ones by what it reports.
-            let isTrusted = operation.record.issued.contains { $0.owner == name && $0.ca == CARole.client.rawValue }
-            return isTrusted && view.agents[name]?.intermediates.contains(where: \.hasOutdatedConstraints) == true
+            operation.record.issued.contains { $0.owner == name && $0.isOfMember }
+                && view.agents[name]?.intermediates.contains { held in
+                    let own = CARole(rawValue: held.name).flatMap { $0.settings(inventory).files == nil ? nil : $0 }
+                    return held.hasOutdatedConstraints || own.map { !issuer.isCurrent(held, $0) } == true
+                } == true
         }
         if !spares.isEmpty { try await installIntermediates(spares) }
     }
@@ -191,7 +213,7 @@ package struct CertificateProvisioner: Sendable {
         }
     }
 
-    private static func hasValidCertificates(_ host: String, _ view: ClusterView) -> Bool {
+    static func hasValidCertificates(_ host: String, _ view: ClusterView) -> Bool {
         let held = view.agents[host]?.certificates ?? []
         return !held.isEmpty && held.allSatisfy(\.problem.isEmpty)
     }
@@ -252,10 +274,9 @@ package struct CertificateProvisioner: Sendable {
 
     /// The roles whose CA on this machine most members do not trust.
     static func untrustedCAs(of issuer: any CertificateIssuer, _ inventory: Inventory, _ view: ClusterView) -> [CARole] {
-        let members = (view.record?.activeMembership?.voters ?? []).compactMap { view.agents[$0.name] }
-        return CARole.issuedByCovey(inventory).filter { role in
+        CARole.issuedByCovey(inventory).filter { role in
             guard let own = issuer.fingerprint(role) else { return false }
-            let bundles = members.map { role == .client ? $0.clientTrustDigests : $0.peerTrustDigests }.filter { !$0.isEmpty }
+            let bundles = view.trustedCAs(role).values
             return bundles.count { $0.contains(own) } * 2 < bundles.count
         }
     }

@@ -3,6 +3,7 @@
 import Advice
 import AgentProtocol
 import Inventory
+import Protobuf
 import Rules
 
 package struct CertificateRenewal: Procedure {
@@ -17,6 +18,7 @@ package struct CertificateRenewal: Procedure {
         if Self.newOwnCAs(inventory, view, coordinator.environment).isEmpty {
             try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
         }
+        if inventory.engine.binary != nil { try await Self.checkEtcdHasLoadedOwnCAs(inventory, view, coordinator) }
         guard inventory.clientCA.files != nil, let issuer = coordinator.environment.certificates, let ca = issuer.fingerprint(.client)
         else { return Proposal() }
         let trusted = try issuer.trustedFingerprints(.client)
@@ -27,6 +29,25 @@ package struct CertificateRenewal: Procedure {
         detailed.members = await coordinator.reader.probeMembers(isDetailed: true).members
         guard let applications = Applications(detailed, now: coordinator.environment.runtime.now) else { return Proposal() }
         return Proposal(impact: Impact(losses: applications.losses(ifIssuedBy: ca, trusting: trusted)))
+    }
+
+    /// etcd reads a bundle only at its start, and until then rejects the certificates of a CA that has been added to it.
+    private static func checkEtcdHasLoadedOwnCAs(_ inventory: Inventory, _ view: ClusterView, _ coordinator: Coordinator)
+        async throws(OperationError)
+    {
+        for role in CARole.allCases where role.settings(inventory).files != nil {
+            guard let own = coordinator.environment.certificates?.fingerprint(role) else { continue }
+            // A host whose certificates are invalid cannot probe its port.
+            for host in view.trustedCAs(role).keys.sorted() where CertificateProvisioner.hasValidCertificates(host, view) {
+                let request = AgentPB.GetTrustedCAsRequest(role: role.rawValue)
+                let cas: AgentPB.TrustedCAs = try await coordinator.agents.call(host, RPC.Agent.getTrustedCAs, request)
+                guard let name = zip(cas.trustedFingerprints, cas.trusts?.names ?? []).first(where: { $0.0 == own })?.1,
+                    let accepted = cas.accepts?.names, !accepted.isEmpty, !accepted.contains(name)
+                else { continue }
+                throw OperationError(
+                    .refused, text: "CERT: etcd on \(host) has not loaded the CA \(name) yet. First run: \(Remedy.restart(host: nil))")
+            }
+        }
     }
 
     /// Only in mode `files` does a renewal give members another bundle, so the user's CAs must have left it before the mode changes.
@@ -82,9 +103,7 @@ package struct CertificateRenewal: Procedure {
         return trust + renewals + [
             .unlisted { try await provisioner.updateIntermediatesOfSpares() },
             // Their own CA may have been rotated.
-            .unlisted {
-                if try await ConnectorSteps(operation).certify() { try await ConnectorSteps(operation).waitForCertificates() }
-            },
+            .unlisted { try await ConnectorSteps(operation).certifyAndWait() },
         ]
     }
 }

@@ -147,7 +147,7 @@ package protocol CertificateIssuer: Sendable {
         -> Issued
     /// `kind` is server, peer or client.
     func issueLeaf(_ kind: String, to host: Inventory.Host, _ inventory: Inventory, request: [UInt8]) throws(OperationError) -> Issued
-    /// Whether the CA that issues certificates now has issued this intermediate.
+    /// Whether the CA that issues certificates now has issued this intermediate. With the user's CA, its bundle must match too.
     func isCurrent(_ intermediate: AgentPB.CertificateState, _ role: CARole) -> Bool
     /// The CAs that members must trust, in PEM form.
     func bundle(_ role: CARole) -> [UInt8]

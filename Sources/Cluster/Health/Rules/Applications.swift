@@ -72,7 +72,7 @@ package struct Applications {
 
     /// False if members have reported their client CAs, and none has this one.
     private func isTrusted(_ ca: String) -> Bool {
-        let bundles = inventory.voters.compactMap { view.agents[$0.name]?.clientTrustDigests }.filter { !$0.isEmpty }
+        let bundles = view.trustedCAs(.client).values
         return bundles.isEmpty || bundles.contains { $0.contains(ca) }
     }
 
@@ -279,7 +279,7 @@ package struct Applications {
     /// What applications lose if the members get certificates from this CA of the user's, and trust only these CAs. Covey cannot
     /// cross-certify such CAs, so a client counts as safe only if it was seen to be.
     package func losses(ifIssuedBy ca: String, trusting trusted: [String]) -> [Loss] {
-        let bundles = inventory.voters.compactMap { view.agents[$0.name]?.clientTrustDigests }.filter { !$0.isEmpty }
+        let bundles = view.trustedCAs(.client).values
         let current = newest.filter { $0.notAfter > now && $0.cas.first.map(isTrusted) != false }
         var found: Reasons = current.compactMap { credential in
             guard let name = credential.application, let issuer = credential.cas.first else { return nil }

@@ -330,6 +330,13 @@ extension ClusterReport {
                     .distrustedCA, on: name, .degraded,
                     "\(name) trusts a \(role.rawValue) CA that was rotated away: \(Remedy.rotateCA(role: role.rawValue))")
             }
+            for role in CARole.allCases where !isBusy && role.settings(inventory).files != nil {
+                let bundles = view.trustedCAs(role)
+                guard let own = bundles[name], bundles.values.count(where: { $0 == own }) * 2 <= bundles.count else { continue }
+                worsen(
+                    .distrustedCA, on: name, .degraded, "\(name) has other \(role.rawValue) CAs than most members",
+                    .renewCertificates(host: nil))
+            }
             if let reason = view.invalidRecords[name], view.agents.count > 1, view.invalidRecords.count == view.agents.count {
                 worsen(
                     .invalidRecord, on: name, .degraded,

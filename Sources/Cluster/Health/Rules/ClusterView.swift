@@ -258,6 +258,14 @@ package struct ClusterView: Sendable {
                 + "If the cluster's hosts are lost", .restore)
     }
 
+    /// By voter, the SHA-256 of each CA in its bundle. The first one issues. Those that have not reported a bundle are left out.
+    package func trustedCAs(_ role: CARole) -> [String: [String]] {
+        let voters = record?.activeMembership?.voters.map(\.name) ?? []
+        return agents.mapValues { role == .client ? $0.clientTrustDigests : $0.peerTrustDigests }.filter {
+            voters.contains($0.key) && !$0.value.isEmpty
+        }
+    }
+
     /// The intermediate CAs of machines whose names have passed to others: the spare was enrolled again, and has none of them.
     package var certificatesOfReplacedSpares: [AgentPB.IssuedCertificate] {
         guard let record, let membership = record.activeMembership, record.openOperation == nil else { return [] }

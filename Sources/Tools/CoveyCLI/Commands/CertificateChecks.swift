@@ -26,11 +26,12 @@ struct CertificateChecks {
         for role in CARole.issuedByCovey(inventory) where inventory.renewsOnHosts {
             guard let held = agent.intermediates.first(where: { $0.name == role.rawValue && $0.problem.isEmpty }) else { continue }
             let isGood = session.isCurrent(held, role)
+            let remedy: Remedy = role.settings(inventory).files == nil ? .distributeCAs : .renewCertificates(host: nil)
             checks.append(
                 AgentPB.Check(
                     name: "certs.issuer.\(role.rawValue)", verdict: isGood ? .pass : .warn,
-                    evidence: isGood ? "holds an intermediate CA" : "the intermediate CA was signed by a different root CA",
-                    remedy: isGood ? "" : Remedy.distributeCAs.command(file: file.path)))
+                    evidence: isGood ? "holds an intermediate CA" : "the intermediate CA came from other CAs than this machine's",
+                    remedy: isGood ? "" : remedy.command(file: file.path)))
         }
         return checks
     }

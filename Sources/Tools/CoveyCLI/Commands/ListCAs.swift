@@ -78,7 +78,7 @@ struct CAListing {
             let isExpected = inventory.renewsOnHosts && CARole.issuedByCovey(inventory).contains(role)
             for host in session.agents.hosts {
                 if let held = view.agents[host]?.intermediates.first(where: { $0.name == role.rawValue }) {
-                    let problem = held.problem.isEmpty ? "signed by another CA" : held.problem
+                    let problem = held.problem.isEmpty ? "from other CAs than this machine's" : held.problem
                     let note = !isExpected ? ", which should not have it" : session.isCurrent(held, role) ? "" : ", \(problem)"
                     add(host, role.rawValue, held.notAfter, "on \(host)\(note)")
                 } else if isExpected, view.ledger?.member(named: host) != nil {
