@@ -601,7 +601,7 @@ def test_only_a_renewal_puts_the_users_ca_files_into_effect_and_it_includes_the_
     operator = cluster.operator
     operator.covey("certs", "distribute-cas")
     put(old, new)
-    assert "covey certs renew" in operator.covey("member", "replace", "n1", "--with", "n4", "--yes", code=3)
+    assert "covey certs renew" in operator.covey("member", "replace", "n1", "n4", "--yes", code=3)
     assert "covey certs renew" in operator.covey("certs", "distribute-cas", code=3)
     operator.covey("certs", "renew", "n1")
     assert [one["host"] for one in findings(cluster, "ca.distrusted")] == ["n1"]
@@ -665,7 +665,7 @@ def test_a_move_to_the_users_own_ca_keeps_the_cross_certificates_of_a_rotation(e
     operator, app = cluster.operator, Connected(cluster, "app", kind="kubernetes")
     admit(cluster, app)
     first = shutil.copy(app.files()[0], directory)
-    operator.covey("certs", "rotate-ca", "client", "--yes")
+    operator.covey("certs", "rotate-ca", "client", "--yes", "--quiet-period=0s")
     own = Credentials.at(operator.state / "main/pki/client-ca").copy(f"{directory}/own")
     operator.configure(tls="{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key))
     operator.covey("apply")
