@@ -595,6 +595,17 @@ def with_own_client_ca(env, directory, ca, **options):
 
 
 @long
+def test_the_expiry_of_an_issuing_ca_is_announced_although_its_root_lasts(env, directory):
+    root, issuing = create_ca(f"{directory}/root"), Credentials.at(f"{directory}/issuing")
+    openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "760", "-subj", "/CN=issuing",
+            "-keyout", issuing.key, "-out", issuing.certificate, "-CA", root.certificate, "-CAkey", root.key,
+            LD_PRELOAD=clock_library(pathlib.Path(directory), -700 * 86400))
+    issuing.certificate.write_text(issuing.certificate.read_text() + root.certificate.read_text())
+    cluster, _ = with_own_client_ca(env, directory, issuing, voters=1)
+    until(lambda: any("rotate issuing" in one["cause"] for one in findings(cluster, "ca.expiry")), "the expiry is not reported")
+
+
+@long
 def test_only_a_renewal_puts_the_users_ca_files_into_effect_and_it_includes_the_spares(env, directory):
     old, new = create_ca(f"{directory}/old"), create_ca(f"{directory}/new")
     cluster, put = with_own_client_ca(env, directory, old)

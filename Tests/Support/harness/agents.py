@@ -268,8 +268,8 @@ class Machine:
 # Certificates
 
 
-def openssl(*words):
-    done = subprocess.run(["openssl", *map(str, words)], capture_output=True, text=True)
+def openssl(*words, **variables):
+    done = subprocess.run(["openssl", *map(str, words)], capture_output=True, text=True, env=os.environ | variables)
     expect(done.returncode == 0, "openssl %s failed" % words[0], done.stderr)
     return done.stdout
 

@@ -14,6 +14,11 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     if (result == 0 && clock == CLOCK_REALTIME) now->tv_sec += SECONDS;
     return result;
 }
+time_t time(time_t *result) {
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    return result ? *result = now.tv_sec : now.tv_sec;
+}
 """
 
 

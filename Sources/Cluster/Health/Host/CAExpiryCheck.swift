@@ -11,18 +11,30 @@ enum CAExpiryCheck: HostHealthCheck {
 
     static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
         guard let inventory = member.inventory else { return nil }
-        let bundles = CARole.inUse(inventory).map {
-            (role: $0.rawValue, path: machine.paths.tls + "/" + $0.bundle, lifetime: $0.settings(inventory).lifetime)
+        let bundles = CARole.inUse(inventory).map { role -> (String, String, Inventory.CASettings?) in
+            (role.rawValue, machine.paths.tls + "/" + role.bundle, role.settings(inventory))
         }
-        for (role, path, lifetime) in bundles + [("agent", machine.paths.ca, .max)] {
-            // A bundle that cannot be read is reported with the certificates. During a rotation, the new CA counts.
-            guard let ca = bestEffort({ try machine.parsedFiles.certificates(path) })?.max(by: { $0.notAfter < $1.notAfter }),
-                ca.notAfter - machine.now < min(noticeSecondsMax, min(lifetime / 1_000_000_000, ca.notAfter - ca.notBefore) / 4)
-            else { continue }
-            return HealthFinding(
-                problem: .caExpiry,
-                evidence: "the \(role) CA is valid only until \(UTCTime.text(ca.notAfter)): \(Remedy.rotateCA(role: role))")
+        for (role, path, settings) in bundles + [("agent", machine.paths.ca, nil)] {
+            // A bundle that cannot be read is reported with the certificates.
+            let bundle = bestEffort { try machine.parsedFiles.certificates(path) } ?? []
+            let isOwn = settings?.files != nil
+            // The user's bundle begins with the CA that issues. In others, the new CA counts during a rotation.
+            guard let issuer = isOwn ? bundle.first : bundle.max(by: { $0.notAfter < $1.notAfter }) else { continue }
+            let ca = firstToExpire(above: issuer, in: bundle)
+            let lifetime = min((settings?.lifetime ?? .max) / 1_000_000_000, ca.notAfter - ca.notBefore)
+            guard ca.notAfter - machine.now < min(noticeSecondsMax, lifetime / 4) else { continue }
+            let isManaged = !isOwn && settings?.externalDirectory == nil
+            let advice = isManaged ? "\(Remedy.rotateCA(role: role))" : "rotate \(ca.commonName) as in docs/how-to/use-your-own-ca.md"
+            return HealthFinding(problem: .caExpiry, evidence: "the \(role) CA is valid only until \(UTCTime.text(ca.notAfter)): \(advice)")
         }
         return nil
+    }
+
+    /// Of this CA and those that certify it.
+    private static func firstToExpire(above ca: Certificate, in bundle: [Certificate]) -> Certificate {
+        let others = bundle.filter { $0.subject != ca.subject }
+        guard let parent = others.filter({ $0.subject == ca.issuer }).max(by: { $0.notAfter < $1.notAfter }) else { return ca }
+        let above = firstToExpire(above: parent, in: others)
+        return above.notAfter < ca.notAfter ? above : ca
     }
 }
