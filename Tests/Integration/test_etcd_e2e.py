@@ -15,6 +15,7 @@ import pytest
 
 from harness import cleanup
 from harness.addresses import free_ports
+from harness.agents import Credentials
 from harness.checks import Failure, expect
 
 pytestmark = [pytest.mark.background, pytest.mark.thorough]
@@ -265,6 +266,16 @@ def test_client_certificates(workspace):
         m.log.expect(READY)
     for m in members:
         m.stop()
+
+
+def test_a_client_is_no_peer_although_addresses_are_not_checked(workspace):
+    m = Member(workspace, *workspace.server_tls("peer-"), "--peer-client-cert-auth", "--peer-skip-client-san-verification", peer="https")
+    ca = Credentials.at(workspace.certificates() + "ca")
+    for address, is_accepted in (("192.0.2.1", True), ("0.0.0.0", False)):
+        leaf = ca.issue(workspace.path + "/leaf", "/CN=leaf", ["IP:" + address])
+        answer = m.curl("/version", "--cacert", ca.certificate, "--cert", leaf.certificate, "--key", leaf.key, url=m.peer_url)
+        expect(("etcdserver" in answer) == is_accepted, "the answer to " + address, answer)
+    m.stop()
 
 
 def test_configuration_file_and_flags(workspace):
