@@ -616,7 +616,10 @@ def test_only_a_renewal_puts_the_users_ca_files_into_effect_and_it_includes_the_
     assert "covey certs renew" in operator.covey("certs", "distribute-cas", code=3)
     operator.covey("certs", "renew", "n1")
     assert [one["host"] for one in findings(cluster, "ca.distrusted")] == ["n1"]
-    for bundle in [(old, new), (new, old), (new,)]:
+    operator.covey("certs", "renew")
+    put(new)
+    assert "Append that CA" in operator.covey("certs", "renew", "--yes", code=3)
+    for bundle in [(new, old), (new,)]:
         put(*bundle)
         operator.covey("certs", "renew", "--yes")
     assert not findings(cluster, "ca.distrusted")
@@ -628,9 +631,11 @@ def test_only_a_renewal_puts_the_users_ca_files_into_effect_and_it_includes_the_
 def test_etcd_gets_no_certificates_from_a_ca_that_it_has_not_loaded(env, directory):
     old, new = create_ca(f"{directory}/old"), create_ca(f"{directory}/new")
     cluster, put = with_own_client_ca(env, directory, old, voters=1, server=server_setting(env, "etcd35"))
+    admit(cluster, Connected(cluster, "app"))
     put(old, new)
     cluster.operator.covey("certs", "renew")
     put(new, old)
+    assert "covey certs renew" in cluster.operator.covey("apply", "--yes", code=3)
     assert "covey restart" in cluster.operator.covey("certs", "renew", "--yes", code=3)
     cluster.operator.covey("restart", "--yes", "--soak=0s")
     cluster.operator.covey("certs", "renew", "--yes")

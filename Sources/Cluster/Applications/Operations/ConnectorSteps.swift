@@ -37,12 +37,9 @@ package struct ConnectorSteps: Sendable {
         -> String?
     {
         guard inventory.clientCA.files != nil else { return nil }
-        let own = Set(try issuer.trustedFingerprints(.client))
-        let behind = view.record?.activeMembership?.voters.first { voter in
-            view.agents[voter.name].map { !$0.clientTrustDigests.isEmpty && Set($0.clientTrustDigests) != own } == true
-        }
-        return behind.map {
-            "connectors get nothing new while \($0.name) has other client CAs than this machine. "
+        let own = try issuer.trustedFingerprints(.client)
+        return view.trustedCAs(.client).filter { $0.value != own }.keys.min().map {
+            "connectors get nothing new while \($0) has other client CAs than this machine. "
                 + "Run: \(Remedy.renewCertificates(host: nil))"
         }
     }

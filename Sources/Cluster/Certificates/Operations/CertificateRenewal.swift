@@ -18,6 +18,7 @@ package struct CertificateRenewal: Procedure {
         if Self.newOwnCAs(inventory, view, coordinator.environment).isEmpty {
             try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
         }
+        try Self.checkNoStepIsSkipped(inventory, view, coordinator.environment)
         if inventory.engine.binary != nil { try await Self.checkEtcdHasLoadedOwnCAs(inventory, view, coordinator) }
         guard inventory.clientCA.files != nil, let issuer = coordinator.environment.certificates, let ca = issuer.fingerprint(.client)
         else { return Proposal() }
@@ -29,6 +30,25 @@ package struct CertificateRenewal: Procedure {
         detailed.members = await coordinator.reader.probeMembers(isDetailed: true).members
         guard let applications = Applications(detailed, now: coordinator.environment.runtime.now) else { return Proposal() }
         return Proposal(impact: Impact(losses: applications.losses(ifIssuedBy: ca, trusting: trusted)))
+    }
+
+    /// Hosts are renewed one by one, so the first must go on trusting the certificates of the others.
+    private static func checkNoStepIsSkipped(_ inventory: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError)
+    {
+        for role in CARole.allCases {
+            guard let files = role.settings(inventory).files, let own = try environment.certificates?.trustedFingerprints(role) else {
+                continue
+            }
+            let bundles = view.trustedCAs(role)
+            let behind = bundles.filter { !own.contains($0.value[0]) && CertificateProvisioner.hasValidCertificates($0.key, view) }
+            // A member that has missed steps must be able to follow the others.
+            guard let host = behind.keys.min(), !bundles.values.contains(own) else { continue }
+            throw OperationError(
+                .refused,
+                text: "CERT: \(files.certificate) lacks the \(role.rawValue) CA that \(host) has its certificates from. Append that CA "
+                    + "(the first one in /etc/covey/\(inventory.name)/tls/\(role.bundle) on \(host)), and run the command again. "
+                    + "Remove it from the file only after that: docs/how-to/use-your-own-ca.md")
+        }
     }
 
     /// etcd reads a bundle only at its start, and until then rejects the certificates of a CA that has been added to it.
