@@ -15,17 +15,18 @@ package struct ConnectorSteps: Sendable {
 
     /// Refuses connectors that this machine could not certify. Returns whether it has anything for connectors.
     static func check(_ target: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) -> Bool {
+        let admitted = view.record?.inventory.inventory.applications.flatMap(\.connectors).map(\.entry) ?? []
+        let new = target.applications.flatMap(\.connectors).first { !admitted.contains($0.entry) }
         if let issuer = environment.certificates, !issuer.lostCAs.contains(.client) {
             guard try !issuer.connectorUpdate(target, view.record?.content).isEmpty else { return false }
             // The renewal that removes the obstacle needs an inventory in effect that names the CA's files.
-            if let obstacle = try obstacle(target, view, issuer), view.record?.inventory.inventory.clientCA == target.clientCA {
+            if new != nil, let obstacle = try obstacle(target, view, issuer), view.record?.inventory.inventory.clientCA == target.clientCA {
                 throw OperationError(.refused, text: "APPLICATIONS: \(obstacle)")
             }
             try environment.checkOwnClock(view)
             return true
         }
-        let admitted = view.record?.inventory.inventory.applications.flatMap(\.connectors).map(\.entry) ?? []
-        guard let new = target.applications.flatMap(\.connectors).first(where: { !admitted.contains($0.entry) }) else { return false }
+        guard let new else { return false }
         throw OperationError(
             .refused,
             text: "APPLICATIONS: the connector on \(new.name) needs a certificate, so an operator with the key of the client CA must apply "

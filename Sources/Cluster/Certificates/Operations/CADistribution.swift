@@ -15,7 +15,7 @@ package struct CADistribution: Procedure {
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         try coordinator.checkFileIsCurrent()
         try coordinator.checking { for host in coordinator.inventory.hosts { try view.checkAddress(of: host) } }
-        try CertificateProvisioner.checkOwnCAsAreInEffect(coordinator.inventory, view, coordinator.environment)
+        try PendingOwnCAs(coordinator.inventory, view, coordinator.environment).checkCanIssue(CARole.allCases)
         var proposal = Proposal(target: coordinator.document)
         proposal.change = { if $0.membership == nil { $0.inventory = $0.target } }
         return proposal

@@ -15,40 +15,36 @@ package struct CertificateProvisioner: Sendable {
 
     /// Refuses in advance what `provision` would refuse in the middle of an operation.
     package static func checkCanProvision(
-        _ hosts: [String], isForced: Bool = true, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment
+        _ hosts: [String], isForced: Bool = true, appliesOwnCAs: Bool = false, _ inventory: Inventory, _ view: ClusterView,
+        _ environment: Environment
     ) throws(OperationError) {
         guard !CARole.issuedByCovey(inventory).isEmpty else { return }
         for host in hosts where inventory.renewsOnHosts && (isForced || !hasValidCertificates(host, view)) {
             if let refusal = clockRefusal(of: host, view, environment) { throw refusal }
         }
         let revoked = try environment.certificates?.revoked() ?? []
-        let missing = missingIntermediates(hosts, inventory, view, view.record?.content, alsoRevoked: revoked, environment)
+        let pending = appliesOwnCAs ? .none : try PendingOwnCAs(inventory, view, environment)
+        let missing = missingIntermediates(hosts, inventory, view, view.record?.content, alsoRevoked: revoked, pending, environment)
         guard let host = inventory.renewsOnHosts ? missing.first?.host : hosts.first else { return }
         _ = try issuer(for: host, inventory, view, environment)
+        try pending.checkCanIssue(inventory.renewsOnHosts ? missing.map(\.role) : CARole.allCases)
     }
 
-    /// Only a renewal puts a change of the user's CA files into effect, because only its plan names the clients that this cuts off.
-    static func checkOwnCAsAreInEffect(_ inventory: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) {
-        guard let issuer = environment.certificates, let current = view.record?.inventory.inventory else { return }
-        for role in CARole.allCases {
-            guard let path = role.settings(inventory).files?.certificate else { continue }
-            let (own, bundles) = (try issuer.trustedFingerprints(role), view.trustedCAs(role))
-            guard !bundles.isEmpty, !bundles.values.contains(own) else { continue }
-            let isComplete = bundles.count == view.record?.activeMembership?.voters.count
-            let renew = Remedy.renewCertificates(host: isComplete ? nil : bundles.keys.min())
-            let first = role.settings(current) == role.settings(inventory) ? "First" : "First apply only the change of spec.tls, and"
-            throw OperationError(.refused, text: "CERT: the members have other \(role.rawValue) CAs than \(path). \(first) run: \(renew)")
-        }
+    /// The plans of renewals and recoveries name what the changes do to applications.
+    private func pendingOwnCAs(_ view: ClusterView) throws(OperationError) -> PendingOwnCAs {
+        let open = operation.record.openOperation
+        return open?.kind == CertificateRenewal.kind || open?.isRecovery == true
+            ? .none : try PendingOwnCAs(inventory, view, operation.environment)
     }
 
     /// Whether the host cannot get its certificates without the key of a CA.
     static func needsIssuer(_ host: String, _ inventory: Inventory, _ view: ClusterView, _ environment: Environment) -> Bool {
-        !inventory.renewsOnHosts || !missingIntermediates([host], inventory, view, view.record?.content, environment).isEmpty
+        !inventory.renewsOnHosts || !missingIntermediates([host], inventory, view, view.record?.content, .none, environment).isEmpty
     }
 
     private static func missingIntermediates(
         _ hosts: [String], _ inventory: Inventory, _ view: ClusterView, _ record: ClusterRecord?,
-        alsoRevoked: [AgentPB.IssuedCertificate] = [], _ environment: Environment
+        alsoRevoked: [AgentPB.IssuedCertificate] = [], _ pending: PendingOwnCAs, _ environment: Environment
     ) -> [(host: String, role: CARole)] {
         let ofOtherMachines = (record?.issued ?? []).filter { $0.isOfMember && !inventory.hosts.contains(where: $0.wasIssued) }
         let unusable = Set(((record?.revoked ?? []) + alsoRevoked + ofOtherMachines).map(\.serial))
@@ -58,6 +54,7 @@ package struct CertificateProvisioner: Sendable {
             }
             guard let held else { return true }
             guard let issuer = environment.certificates else { return false }
+            if pending.paths[role] != nil { return !view.trustedCAs(role).values.contains(held.trustDigests) }
             return !issuer.isCurrent(held, role) || held.hasOutdatedConstraints && issuer.lostCAs.isEmpty
         }
     }
@@ -106,9 +103,11 @@ package struct CertificateProvisioner: Sendable {
         if let host = hosts.first(where: { view.agents[$0] == nil }) {
             throw OperationError(text: view.unreachable[host] ?? "\(host) is unreachable", cause: .unreachable)
         }
-        let missing = Self.missingIntermediates(hosts, inventory, view, operation.record, operation.environment)
+        let pending = try pendingOwnCAs(view)
+        let missing = Self.missingIntermediates(hosts, inventory, view, operation.record, pending, operation.environment)
         guard let first = missing.first else { return [] }
         let issuer = try Self.issuer(for: first.host, inventory, view, operation.environment)
+        try pending.checkCanIssue(missing.map(\.role))
         try await revokeCertificatesOfFormerMachines(hosts, view)
         let requests = try await missing.concurrently { host, role in
             try await operation.step(
@@ -157,12 +156,7 @@ package struct CertificateProvisioner: Sendable {
         // A host that an operator has removed is trusted again only by `covey certs distribute-cas`.
         func wasRemoved(_ host: Inventory.Host) -> Bool { record.revoked.contains { $0.isOfMember && $0.wasIssued(to: host) } }
         for host in inventory.hosts where host.role == .spare && !wasRemoved(host) {
-            do throws(OperationError) {
-                if CARole.allCases.contains(where: { $0.settings(inventory).files != nil }) {
-                    try Self.checkOwnCAsAreInEffect(inventory, await operation.observe(.hosts), operation.environment)
-                }
-                try await installIntermediates([host.name])
-            } catch {
+            do throws(OperationError) { try await installIntermediates([host.name]) } catch {
                 operation.console.log(host.name, "! it cannot replace a member yet: \(error.text). Later, run: \(Remedy.distributeCAs)")
             }
         }
@@ -187,6 +181,7 @@ package struct CertificateProvisioner: Sendable {
     private func issueLeaves(_ hosts: [String]) async throws(OperationError) {
         let view = await operation.observe(.hosts)
         let issuer = try Self.issuer(for: hosts.joined(separator: ", "), inventory, view, operation.environment)
+        try pendingOwnCAs(view).checkCanIssue(CARole.allCases)
         try await revokeCertificatesOfFormerMachines(hosts, view)
         let kinds = CARole.inUse(inventory).flatMap { $0 == .client ? ["server", "client"] : ["peer"] }
         let bundles = CARole.issuedByCovey(inventory).map { AgentPB.CertificateFile(name: "\($0.rawValue)-ca", pem: issuer.bundle($0)) }

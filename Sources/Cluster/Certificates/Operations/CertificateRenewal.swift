@@ -16,7 +16,7 @@ package struct CertificateRenewal: Procedure {
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let inventory = view.record?.inventory.inventory ?? coordinator.inventory
         if Self.newOwnCAs(inventory, view, coordinator.environment).isEmpty {
-            try CertificateProvisioner.checkCanProvision(arguments, inventory, view, coordinator.environment)
+            try CertificateProvisioner.checkCanProvision(arguments, appliesOwnCAs: true, inventory, view, coordinator.environment)
         }
         try Self.checkNoStepIsSkipped(inventory, view, coordinator.environment)
         if inventory.engine.binary != nil { try await Self.checkEtcdHasLoadedOwnCAs(inventory, view, coordinator) }

@@ -261,10 +261,6 @@ package final class ApplyProcedure: Procedure {
             try await coordinator.checkCanMove(plan.moving, target.inventory, view)
         }
         if !isResuming { try await coordinator.checkBackupTargetsAreFree(target, view, isDryRun: isDryRun) }
-        let repairsCertificates = plan.steps.contains { if case .repair(_, let how) = $0.action { how.certificates } else { false } }
-        if !isResuming, repairsCertificates || !(plan.joining + plan.moving).isEmpty {
-            try CertificateProvisioner.checkOwnCAsAreInEffect(target.inventory, view, coordinator.environment)
-        }
         try CertificateProvisioner.checkCanProvision(plan.joining + plan.moving, target.inventory, view, coordinator.environment)
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
             try target.inventory.refuseToStop(context.leaving)

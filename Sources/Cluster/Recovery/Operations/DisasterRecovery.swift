@@ -82,7 +82,8 @@ package struct DisasterRecovery: EmergencyProcedure {
             try await coordinator.checkBackupTargetsAreFree(coordinator.document, view)
         }
         try coordinator.inventory.refuseToStop(hosts)
-        try CertificateProvisioner.checkCanProvision([spec.host], isForced: false, coordinator.inventory, view, coordinator.environment)
+        try CertificateProvisioner.checkCanProvision(
+            [spec.host], isForced: false, appliesOwnCAs: true, coordinator.inventory, view, coordinator.environment)
         coordinator.agents.exclude(spec.lost)
         var proposal = Proposal(impact: .endingTimelines(view, clearing: hosts), target: coordinator.document)
         if !spec.ended.isEmpty, spec.ended != view.ledger?.token, view.record?.content.hasEnded(spec.ended) != true {
@@ -116,6 +117,10 @@ package struct DisasterRecovery: EmergencyProcedure {
         }
         try await showChangeOfRelease(coordinator, view, stored: stored, ofKit: ofKit)
         proposal.impact.losses += casToReplace(coordinator.inventory, view, coordinator.environment).map(Loss.replaceCA)
+        if let path = try PendingOwnCAs(coordinator.inventory, view, coordinator.environment).paths[.client] {
+            let text = "unless they have the CAs in \(path), whose change takes effect now. To avoid that, undo it first"
+            proposal.impact.losses.append(.application("all clients", text))
+        }
         proposal.acceptors = hosts.filter { view.agents[$0]?.recordProblem.isEmpty == true || $0 == spec.host }
         (proposal.isEmergency, proposal.requiresAllHosts) = (true, true)
         return proposal
