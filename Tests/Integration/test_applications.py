@@ -535,6 +535,15 @@ def test_enabling_authentication_names_who_is_refused(env, directory):
     assert "CUTS OFF app: its user loses the role root" in operator.covey("apply", code=3)
 
 
+def test_a_move_to_external_certificates_is_announced(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app, files = Copied(cluster, "hand"), f"{directory}/kv"
+    for place in (files, f"{cluster.n1.root}{files}"):
+        shutil.copytree(cluster.n1.configuration / "tls", place)
+    cluster.operator.configure(tls="{clientCA: {mode: external, directory: %s}}" % files)
+    assert "CUTS OFF hand: unless" in cluster.operator.covey("apply", code=3) and app.works("a")
+
+
 def test_a_rotation_waits_for_an_idle_application(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app, rotate = Copied(cluster, "idle"), ["certs", "rotate-ca", "client", "--yes", "--quiet-period=0s"]

@@ -174,7 +174,7 @@ package struct Applications {
 
     /// What applications lose if `target` is put into effect. Connectors follow a change only while old and new members run together.
     package func losses(under target: Inventory, isGradual: Bool = true) -> [Loss] {
-        Self.losses(removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target))
+        Self.losses(removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target) + externalCA(target))
     }
 
     /// Keeps the first reason of each name.
@@ -236,6 +236,14 @@ package struct Applications {
                 (client.label, "it has used no member that stays. Check that it has these endpoints: \(after.joined(separator: ","))"))
         }
         return found
+    }
+
+    /// The members take the files in a new directory at once, and this machine cannot see which CAs they contain.
+    private func externalCA(_ target: Inventory) -> Reasons {
+        guard let directory = target.clientCA.externalDirectory, directory != inventory.clientCA.externalDirectory else { return [] }
+        let text =
+            "unless \(directory)/client-ca.crt has the CA of its certificate, and it was RESTARTED with the CA of the new server certificates"
+        return (valid.map(holder) + unlisted.map(\.label) + (seesClients ? [] : ["other clients"])).map { ($0, text) }
     }
 
     /// Who is refused because authentication is enabled, or because their user is deleted.
@@ -368,9 +376,14 @@ package struct Applications {
             guard credential.connector.isEmpty else {
                 return Symptom(.applicationExpiry, .degraded, "\(text). Only an operator with the CA keys can renew it", [.apply])
             }
-            let remedies: [Remedy] = [.issueCertificate(application: name), .revokeCertificate(application: name)]
-            return Symptom(.applicationExpiry, .degraded, text, remedies)
+            return Symptom(.applicationExpiry, .degraded, text, remedies(forCopyOf: name))
         }
+    }
+
+    private func remedies(forCopyOf name: String) -> [Remedy] {
+        (inventory.clientCA.externalDirectory == nil ? [.issueCertificate(application: name)] : []) + [
+            .revokeCertificate(application: name)
+        ]
     }
 
     /// A new certificate helps only once the application has loaded it. Short ones from elsewhere are evidently renewed by a program.
@@ -435,8 +448,8 @@ package struct Applications {
             guard let name = credential.application, let ca = credential.cas.first, credential.notAfter > now, !isTrusted(ca) else {
                 return nil
             }
-            let remedies: [Remedy] = [.issueCertificate(application: name), .revokeCertificate(application: name)]
-            return Symptom(.applicationAccess, .degraded, "the certificate of \(name) is from a CA that no member trusts", remedies)
+            let text = "the certificate of \(name) is from a CA that no member trusts"
+            return Symptom(.applicationAccess, .degraded, text, remedies(forCopyOf: name))
         }
     }
 
