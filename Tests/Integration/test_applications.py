@@ -680,12 +680,18 @@ def test_a_move_to_the_users_own_ca_is_given_up_in_steps(env, directory):
     original = own.certificate.read_text()
     operator.configure(tls="{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key))
     operator.covey("apply")
-    for bundle in (original + new.certificate.read_text(), original):
-        own.certificate.write_text(bundle)
-        operator.covey("certs", "renew", "--yes")
+    operator.covey("certs", "distribute-cas")
+    own.certificate.write_text(original + new.certificate.read_text())
+    operator.covey("certs", "renew")
+    cluster.n2.kill()
+    own.certificate.write_text(original)
+    operator.covey("certs", "renew", "--yes")
     operator.configure(tls=None)
     operator.covey("apply", "--yes")
     assert app.works("a")
+    cluster.n2.start()
+    operator.covey("member", "replace", "n1", "n2", "--yes")
+    assert not cluster.n2.accepts("client", new.issue(f"{directory}/stranger", "/CN=root"))
 
 
 @long

@@ -52,9 +52,8 @@ package struct CertificateProvisioner: Sendable {
             let held = view.agents[host]?.intermediates.first {
                 $0.name == role.rawValue && $0.problem.isEmpty && !unusable.contains($0.serial)
             }
-            guard let held else { return true }
-            guard let issuer = environment.certificates else { return false }
-            if pending.paths[role] != nil { return !view.trustedCAs(role).values.contains(held.trustDigests) }
+            guard let held, !view.differsFromVoters(held, on: host) else { return true }
+            guard let issuer = environment.certificates, pending.paths[role] == nil else { return false }
             return !issuer.isCurrent(held, role) || held.hasOutdatedConstraints && issuer.lostCAs.isEmpty
         }
     }

@@ -266,6 +266,16 @@ package struct ClusterView: Sendable {
         }
     }
 
+    /// Whether a new member with this intermediate CA would trust other CAs than the voters, as after a change that its host has missed.
+    package func differsFromVoters(_ intermediate: AgentPB.CertificateState, on host: String) -> Bool {
+        guard let role = CARole(rawValue: intermediate.name), let inventory = record?.inventory.inventory,
+            case let bundles = trustedCAs(role), !bundles.isEmpty, bundles[host] == nil, !intermediate.trustDigests.isEmpty
+        else { return false }
+        guard role.settings(inventory).files == nil else { return !bundles.values.contains(intermediate.trustDigests) }
+        // Early in a rotation, the voters also trust a CA that has not issued anything.
+        return !bundles.values.contains { intermediate.trustDigests.allSatisfy($0.contains) }
+    }
+
     /// The intermediate CAs of machines whose names have passed to others: the spare was enrolled again, and has none of them.
     package var certificatesOfReplacedSpares: [AgentPB.IssuedCertificate] {
         guard let record, let membership = record.activeMembership, record.openOperation == nil else { return [] }

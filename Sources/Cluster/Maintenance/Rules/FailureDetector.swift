@@ -96,12 +96,8 @@ extension ClusterView {
         if inventory.artifact.file != nil, record?.release == nil, !hasCurrentRelease(host) {
             return "only an operator can upload spec.server.artifact.file"
         }
-        for held in agent.intermediates where !held.trustDigests.isEmpty {
-            guard let role = CARole(rawValue: held.name), role.settings(inventory).files != nil else { continue }
-            if case let bundles = trustedCAs(role).filter({ $0.key != host }), !bundles.isEmpty, !bundles.values.contains(held.trustDigests)
-            {
-                return "it has other \(role.rawValue) CAs than the members (\(Remedy.distributeCAs))"
-            }
+        if agent.intermediates.contains(where: { differsFromVoters($0, on: host) }) {
+            return "it has other CAs than the members (\(Remedy.distributeCAs))"
         }
         let held = agent.intermediates.filter(\.problem.isEmpty).map(\.name)
         guard !CARole.issuedByCovey(inventory).allSatisfy({ held.contains($0.rawValue) && inventory.renewsOnHosts }) else { return nil }
