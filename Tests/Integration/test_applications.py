@@ -544,6 +544,13 @@ def test_a_move_to_external_certificates_is_announced(env, directory):
     assert "CUTS OFF hand: unless" in cluster.operator.covey("apply", code=3) and app.works("a")
 
 
+@long
+def test_an_eviction_that_rotates_the_cas_names_the_applications(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    Copied(cluster, "hand")
+    assert "CUTS OFF hand" in cluster.operator.covey("host", "evict", "n4", "--rotate-cas", "--yes")
+
+
 def test_a_rotation_waits_for_an_idle_application(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app, rotate = Copied(cluster, "idle"), ["certs", "rotate-ca", "client", "--yes", "--quiet-period=0s"]

@@ -129,6 +129,7 @@ package struct CARotationProcedure: Procedure {
             impact.losses.append(.replaceCA(.client))
         }
         impact.losses += losses
+        if isCompromised, role == .client { impact.losses.append(.clientCA) }
         if impact.losses.contains(.clientCA) || impact.losses.contains(.replaceCA(.client)) {
             let names = Set((view.record?.content.credentials ?? []).compactMap(\.application)).sorted()
             impact.losses += names.map { .application($0, "until it has the new CA and a new certificate, and has been restarted") }

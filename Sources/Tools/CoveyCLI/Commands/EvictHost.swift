@@ -85,7 +85,9 @@ struct EvictionChecklist {
                     "The \(role.rawValue) certificates of \(name) are from an external CA, and still work. Revoke them there, "
                         + "and any credentials that \(name) has for an issuer.")
             } else if rotated.contains(role) {
-                if role == .client { items.append("Clients: the old CA is no longer trusted. Give each the new CA and a new certificate.") }
+                if role == .client {
+                    items.append("Clients: the old CA is no longer trusted. Give each the new CA and a new certificate, and RESTART it.")
+                }
             } else if skipped.contains(role) {
                 items.append(
                     "The rotation of the \(role.rawValue) CA is not done: "

@@ -70,7 +70,7 @@ extension ClusterCommand {
         if role != .agent, !flag("compromised"), before.previous == nil, try !UndoneRotation.find(in: directory, view).isEmpty {
             rotation.from = "what the rollback had brought back"
         }
-        if flag("compromised"), role != .peer { rotation.losses = [role == .agent ? .agentCA : .clientCA] }
+        if flag("compromised"), role == .agent { rotation.losses = [.agentCA] }
         rotation.overrides = try overrides()
         rotation.areBackupKeysSafe = flag("keep-backup-keys")
         try await session.coordinator.run(rotation, view: view)
