@@ -111,11 +111,11 @@ def admit(cluster, *connectors, **more):
         one.process.wait_for("leads to")
 
 
-def create_ca(path, *extensions):
+def create_ca(path, *extensions, subject=None):
     ca = Credentials.at(path)
     options = [word for one in ("keyUsage=keyCertSign,cRLSign", *extensions) for word in ("-addext", one)]
     openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "3000",
-            "-subj", "/CN=" + os.path.basename(path), "-keyout", ca.key, "-out", ca.certificate, *options)
+            "-subj", subject or "/CN=" + os.path.basename(path), "-keyout", ca.key, "-out", ca.certificate, *options)
     return ca
 
 
@@ -617,13 +617,15 @@ def test_the_expiry_of_an_issuing_ca_is_announced_although_its_root_lasts(env, d
             "-keyout", issuing.key, "-out", issuing.certificate, "-CA", root.certificate, "-CAkey", root.key,
             LD_PRELOAD=clock_library(pathlib.Path(directory), -700 * 86400))
     issuing.certificate.write_text(issuing.certificate.read_text() + root.certificate.read_text())
-    cluster, _ = with_own_client_ca(env, directory, issuing, voters=1)
-    until(lambda: any("rotate issuing" in one["cause"] for one in findings(cluster, "ca.expiry")), "the expiry is not reported")
+    cluster, put = with_own_client_ca(env, directory, root, voters=1)
+    put(issuing)
+    cluster.operator.covey("certs", "renew", "--yes")
+    until(lambda: any("rotate CN=issuing" in one["cause"] for one in findings(cluster, "ca.expiry")), "the expiry is not reported")
 
 
 @long
 def test_only_a_renewal_puts_the_users_ca_files_into_effect_and_it_includes_the_spares(env, directory):
-    old, new = create_ca(f"{directory}/old"), create_ca(f"{directory}/new")
+    old, new = create_ca(f"{directory}/old", subject="/O=Corp/OU=PKI"), create_ca(f"{directory}/new", subject="/CN=Corp, Inc.")
     cluster, put = with_own_client_ca(env, directory, old)
     operator = cluster.operator
     put(old, new)
@@ -649,7 +651,7 @@ def test_only_a_renewal_puts_the_users_ca_files_into_effect_and_it_includes_the_
 
 @long
 def test_etcd_gets_no_certificates_from_a_ca_that_it_has_not_loaded(env, directory):
-    old, new = create_ca(f"{directory}/old"), create_ca(f"{directory}/new")
+    old, new = create_ca(f"{directory}/old", subject="/O=Corp/OU=PKI"), create_ca(f"{directory}/new", subject="/CN=Corp, Inc.")
     cluster, put = with_own_client_ca(env, directory, old, voters=1, server=server_setting(env, "etcd35"))
     admit(cluster, Connected(cluster, "app"))
     put(old, new)

@@ -83,7 +83,7 @@ struct UpdateTrustBundleStep: SynchronousStep {
         if try machine.exists(path) { try machine.write(pem, to: path, mode: 0o644) }
     }
 
-    private var names: String { "trusts " + caSet.map(\.commonName).joined(separator: ", ") }
+    private var names: String { "trusts " + caSet.map(\.name).joined(separator: ", ") }
 
     private func checkOwnCertificatesStayValid() throws(AgentError) {
         guard let role = CARole(rawValue: kind.rawValue) else {
@@ -113,9 +113,14 @@ struct UpdateTrustBundleStep: SynchronousStep {
         // etcd reads the bundle at its next start, which the coordinator requests.
         if kind != .agent, machine.renderedInventory?.engine.binary != nil { return nil }
         guard let taken = try machine.acceptedCAs(kind) else { return nil }
-        return taken == Set(caSet.map(\.commonName))
+        return taken == Set(caSet.map(\.name))
             ? nil : "the port accepts certificates issued by \(taken.sorted().joined(separator: " and "))"
     }
+}
+
+extension Certificate {
+    /// As it is derived from a handshake. The user's CAs need not have a common name.
+    fileprivate var name: String { DistinguishedName.common(subject) }
 }
 
 extension Machine {
@@ -191,7 +196,7 @@ extension Machine {
         }
         let trusted = try certificates(trustFile(role))
         return AgentPB.TrustedCAs(
-            trusts: trusted.map { .init(names: $0.map(\.commonName)) }, accepts: try acceptedCAs(role).map { .init(names: $0.sorted()) },
+            trusts: trusted.map { .init(names: $0.map(\.name)) }, accepts: try acceptedCAs(role).map { .init(names: $0.sorted()) },
             issuers: issuers.sorted(), trustedFingerprints: (trusted ?? []).map { Hexadecimal.encode($0.fingerprint) })
     }
 }

@@ -57,8 +57,9 @@ package struct CertificateRenewal: Procedure {
     {
         for role in CARole.allCases where role.settings(inventory).files != nil {
             guard let own = coordinator.environment.certificates?.fingerprint(role) else { continue }
+            let switching = view.trustedCAs(role).filter { $0.value.dropFirst().contains(own) }.keys
             // A host whose certificates are invalid cannot probe its port.
-            for host in view.trustedCAs(role).keys.sorted() where CertificateProvisioner.hasValidCertificates(host, view) {
+            for host in switching.sorted() where CertificateProvisioner.hasValidCertificates(host, view) {
                 let request = AgentPB.GetTrustedCAsRequest(role: role.rawValue)
                 let cas: AgentPB.TrustedCAs = try await coordinator.agents.call(host, RPC.Agent.getTrustedCAs, request)
                 guard let name = zip(cas.trustedFingerprints, cas.trusts?.names ?? []).first(where: { $0.0 == own })?.1,

@@ -24,7 +24,7 @@ enum CAExpiryCheck: HostHealthCheck {
             let lifetime = min((settings?.lifetime ?? .max) / 1_000_000_000, ca.notAfter - ca.notBefore)
             guard ca.notAfter - machine.now < min(noticeSecondsMax, lifetime / 4) else { continue }
             let isManaged = !isOwn && settings?.externalDirectory == nil
-            let advice = isManaged ? "\(Remedy.rotateCA(role: role))" : "rotate \(ca.commonName) as in docs/how-to/use-your-own-ca.md"
+            let advice = isManaged ? "\(Remedy.rotateCA(role: role))" : "rotate \(ca.subject) as in docs/how-to/use-your-own-ca.md"
             return HealthFinding(problem: .caExpiry, evidence: "the \(role) CA is valid only until \(UTCTime.text(ca.notAfter)): \(advice)")
         }
         return nil
