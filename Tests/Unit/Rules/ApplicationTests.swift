@@ -64,6 +64,20 @@ import Testing
         #expect(try applications(credential(daysLeft: -1)).losses(under: wholly).isEmpty)
     }
 
+    @Test func `a new voter without the name of the load balancer is a loss`() throws {
+        func document(_ voters: [Int], named: [Int]) throws -> InventoryDocument {
+            let names = named.map { "kv\($0): [kv.test, own\($0).test]" }.joined(separator: ", ")
+            return try Fixture.document(voters, spec: "tls: {leaf: {extraSANs: {\(names)}}}")
+        }
+        let before = try document([1, 2, 3], named: [1, 2, 3])
+        let view = try Fixture.view(of: Fixture.record { $0.inventory = before })
+        let known = try #require(Applications(view, now: Fixture.now))
+        #expect(try known.losses(under: document([2, 3, 4], named: [2, 3, 4]).inventory).isEmpty)
+        #expect(
+            try known.losses(under: document([2, 3, 4], named: [2, 3]).inventory).map(\.key) == ["cut off clients that connect to kv.test"])
+        #expect(try known.losses(under: document([1, 2, 3], named: [2, 3]).inventory).count == 2)
+    }
+
     @Test func `a later certificate does not hide the endpoints of an earlier one`() throws {
         let known = try applications(credential(knowing: [1]), credential(serial: "2"))
         #expect(known.symptoms.map(\.level) == [.degraded] && known.dependingOn("kv1", missing: []) == ["app"])

@@ -174,7 +174,8 @@ package struct Applications {
 
     /// What applications lose if `target` is put into effect. Connectors follow a change only while old and new members run together.
     package func losses(under target: Inventory, isGradual: Bool = true) -> [Loss] {
-        Self.losses(removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target) + externalCA(target))
+        let certificates = externalCA(target) + lostNames(target)
+        return Self.losses(removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target) + certificates)
     }
 
     /// Keeps the first reason of each name.
@@ -244,6 +245,19 @@ package struct Applications {
         let text =
             "unless \(directory)/client-ca.crt has the CA of its certificate, and it was RESTARTED with the CA of the new server certificates"
         return (valid.map(holder) + unlisted.map(\.label) + (seesClients ? [] : ["other clients"])).map { ($0, text) }
+    }
+
+    /// Nothing shows which name a client verifies. One that all voters have is a load balancer's, so a new voter needs it too.
+    private func lostNames(_ target: Inventory) -> Reasons {
+        func names(_ host: Inventory.Host) -> [String] { inventory.extraNames[host.name] ?? [] }
+        let shared = inventory.voters.flatMap(names).filter { name in inventory.voters.allSatisfy { names($0).contains(name) } }
+        return target.voters.flatMap { host in
+            let needed = inventory.voters.first { $0.name == host.name }.map(names) ?? shared
+            let text = "the certificate of \(host.name) will lack that name. To avoid this, list it in spec.tls.leaf.extraSANs.\(host.name)"
+            return needed.filter { $0 != host.address && target.extraNames[host.name]?.contains($0) != true }.map {
+                ("clients that connect to \($0)", text)
+            }
+        }
     }
 
     /// Who is refused because authentication is enabled, or because their user is deleted.
