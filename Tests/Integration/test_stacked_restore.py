@@ -148,6 +148,19 @@ def test_nodes_cannot_be_restored_differently(env, directory):
 
 
 @pytest.mark.qualify("applications")
+def test_a_restored_alarm_is_reported(env, directory):
+    plane = Plane(env, directory, "covey")
+    first, path = plane.nodes[0], plane.nodes[0].certificates.path
+    subprocess.run(["curl", "-sSf", "--cacert", path("ca.pem"), "--cert", path("client.pem"), "--key", path("client.key"), "-d",
+                    '{"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "1"}', first.client + "/v3/maintenance/alarm"], check=True)
+    first.ctl("snapshot", "save", plane.snapshot)
+    command = command_for_nodes(first.plan(plane.snapshot, "--members", plane.members).stdout)
+    assert "WRITES ARE REFUSED" in [node.run(*command) for node in plane.nodes][-1]
+    first.ctl("alarm", "disarm")
+    first.ctl("put", "after", "1")
+
+
+@pytest.mark.qualify("applications")
 def test_repeated_restores_never_lower_the_revision(env, directory):
     plane = Plane(env, directory, "covey")
     first, revisions = plane.nodes[0], []

@@ -204,11 +204,17 @@ private struct StackedRestore {
         let waiting = try members.filter { try $0.name != member.name && member.memberIDs(at: $0.peerURL) != ids }.map(\.name)
         let rest = "Now run the same command on \(waiting.joined(separator: ", "))."
         let hasQuorum = 2 * waiting.count < members.count
+        var hasAlarm = false
         if hasQuorum {
             try StaticMember.wait("most nodes are restored, but this member does not serve. Check that the others reach \(member.peerURL)")
             {
-                member.state().map { $0.cluster == founders.cluster.rawValue && $0.revision >= revision } == true
+                guard let state = member.state() else { return false }
+                hasAlarm = state.hasAlarm
+                return state.cluster == founders.cluster.rawValue && state.revision >= revision
             }
+        }
+        if hasAlarm {
+            TerminalOutput.error("! WRITES ARE REFUSED, because the snapshot has an alarm. To clear it: docs/how-to/kubernetes.md\n")
         }
         if values.asJSON { TerminalOutput.json(["isServing": .bool(hasQuorum), "waiting": .array(waiting.map { .string($0) })]) }
         let state = hasQuorum ? "is restored, and serves" : "is restored, and serves as soon as most members are"

@@ -17,6 +17,7 @@ struct StaticMember: Sendable {
         var cluster: UInt64
         var revision: Int64
         var members: [(name: String, peerURL: String)]
+        var hasAlarm: Bool
     }
 
     /// In nanoseconds. A kubelet backs off for up to five minutes from a pod that has kept crashing.
@@ -111,7 +112,9 @@ struct StaticMember: Sendable {
             defer { client.close() }
             let read = try await client.kv.range(RangeRequest(key: [0], countOnly: true), CallOptions(deadline: .after(.seconds(3))))
             let members = try await client.members(timeout: .seconds(3)).map { ($0.name, $0.peerURLs.first ?? "") }
-            return State(cluster: read.header?.clusterId ?? 0, revision: read.header?.revision ?? 0, members: members)
+            let alarms = try await client.alarms(timeout: .seconds(3))
+            return State(
+                cluster: read.header?.clusterId ?? 0, revision: read.header?.revision ?? 0, members: members, hasAlarm: !alarms.isEmpty)
         }
     }
 
