@@ -700,7 +700,7 @@ def test_a_move_to_the_users_own_ca_is_given_up_in_steps(env, directory):
     assert app.works("a")
     cluster.n2.start()
     operator.covey("member", "replace", "n1", "n2", "--yes")
-    assert not cluster.n2.accepts("client", new.issue(f"{directory}/stranger", "/CN=root"))
+    assert not cluster.n2.accepts("client", new.issue(f"{directory}/other", "/CN=root"))
 
 
 @long

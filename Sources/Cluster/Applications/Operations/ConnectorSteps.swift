@@ -39,7 +39,7 @@ package struct ConnectorSteps: Sendable {
     {
         guard inventory.clientCA.files != nil else { return nil }
         let own = try issuer.trustedFingerprints(.client)
-        return view.trustedCAs(.client).filter { $0.value != own }.keys.min().map {
+        return VoterBundles(.client, view).digests.filter { $0.value != own }.keys.min().map {
             "connectors get nothing new while \($0) has other client CAs than this machine. "
                 + "Run: \(Remedy.renewCertificates(host: nil))"
         }

@@ -52,7 +52,7 @@ package struct CertificateProvisioner: Sendable {
             let held = view.agents[host]?.intermediates.first {
                 $0.name == role.rawValue && $0.problem.isEmpty && !unusable.contains($0.serial)
             }
-            guard let held, !view.differsFromVoters(held, on: host) else { return true }
+            guard let held, !VoterBundles.differ(from: held, on: host, view) else { return true }
             guard let issuer = environment.certificates, pending.paths[role] == nil else { return false }
             return !issuer.isCurrent(held, role) || held.hasOutdatedConstraints && issuer.lostCAs.isEmpty
         }
@@ -270,7 +270,7 @@ package struct CertificateProvisioner: Sendable {
     static func untrustedCAs(of issuer: any CertificateIssuer, _ inventory: Inventory, _ view: ClusterView) -> [CARole] {
         CARole.issuedByCovey(inventory).filter { role in
             guard let own = issuer.fingerprint(role) else { return false }
-            let bundles = view.trustedCAs(role).values
+            let bundles = VoterBundles(role, view).digests.values
             return bundles.count { $0.contains(own) } * 2 < bundles.count
         }
     }

@@ -39,7 +39,7 @@ package struct CertificateRenewal: Procedure {
             guard let files = role.settings(inventory).files, let own = try environment.certificates?.trustedFingerprints(role) else {
                 continue
             }
-            let bundles = view.trustedCAs(role)
+            let bundles = VoterBundles(role, view).digests
             let behind = bundles.filter { !own.contains($0.value[0]) && CertificateProvisioner.hasValidCertificates($0.key, view) }
             // A member that has missed steps must be able to follow the others.
             guard let host = behind.keys.min(), !bundles.values.contains(own) else { continue }
@@ -57,7 +57,7 @@ package struct CertificateRenewal: Procedure {
     {
         for role in CARole.allCases where role.settings(inventory).files != nil {
             guard let own = coordinator.environment.certificates?.fingerprint(role) else { continue }
-            let switching = view.trustedCAs(role).filter { $0.value.dropFirst().contains(own) }.keys
+            let switching = VoterBundles(role, view).digests.filter { $0.value.dropFirst().contains(own) }.keys
             // A host whose certificates are invalid cannot probe its port.
             for host in switching.sorted() where CertificateProvisioner.hasValidCertificates(host, view) {
                 let request = AgentPB.GetTrustedCAsRequest(role: role.rawValue)

@@ -18,7 +18,7 @@ package struct PendingOwnCAs: Sendable {
         guard let issuer = environment.certificates, let record = view.record else { return }
         for role in CARole.allCases {
             guard let path = role.settings(inventory).files?.certificate else { continue }
-            let (own, bundles) = (try issuer.trustedFingerprints(role), view.trustedCAs(role))
+            let (own, bundles) = (try issuer.trustedFingerprints(role), VoterBundles(role, view).digests)
             guard !bundles.isEmpty, !bundles.values.contains(own) else { continue }
             paths[role] = path
             let renew = Remedy.renewCertificates(host: bundles.count == record.activeMembership?.voters.count ? nil : bundles.keys.min())

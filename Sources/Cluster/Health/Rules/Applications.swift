@@ -72,7 +72,7 @@ package struct Applications {
 
     /// False if members have reported their client CAs, and none has this one.
     private func isTrusted(_ ca: String) -> Bool {
-        let bundles = view.trustedCAs(.client).values
+        let bundles = VoterBundles(.client, view).digests.values
         return bundles.isEmpty || bundles.contains { $0.contains(ca) }
     }
 
@@ -243,7 +243,7 @@ package struct Applications {
     private func externalCA(_ target: Inventory) -> Reasons {
         guard let directory = target.clientCA.externalDirectory, directory != inventory.clientCA.externalDirectory else { return [] }
         let text =
-            "unless \(directory)/client-ca.crt has the CA of its certificate, and it was RESTARTED with the CA of the new server certificates"
+            "unless \(directory)/client-ca.crt has its CA, and it was RESTARTED with the CA of the new server certificates"
         return (valid.map(holder) + unlisted.map(\.label) + (seesClients ? [] : ["other clients"])).map { ($0, text) }
     }
 
@@ -301,7 +301,7 @@ package struct Applications {
     /// What applications lose if the members get certificates from this CA of the user's, and trust only these CAs. Covey cannot
     /// cross-certify such CAs, so a client counts as safe only if it was seen to be.
     package func losses(ifIssuedBy ca: String, trusting trusted: [String]) -> [Loss] {
-        let bundles = view.trustedCAs(.client).values
+        let bundles = VoterBundles(.client, view).digests.values
         let current = newest.filter { $0.notAfter > now && $0.cas.first.map(isTrusted) != false }
         var found: Reasons = current.compactMap { credential in
             guard let name = credential.application, let issuer = credential.cas.first else { return nil }

@@ -331,7 +331,7 @@ extension ClusterReport {
                     "\(name) trusts a \(role.rawValue) CA that was rotated away: \(Remedy.rotateCA(role: role.rawValue))")
             }
             for role in CARole.allCases where !isBusy && role.settings(inventory).files != nil {
-                let bundles = view.trustedCAs(role)
+                let bundles = VoterBundles(role, view).digests
                 guard let own = bundles[name], bundles.values.count(where: { $0 == own }) * 2 <= bundles.count else { continue }
                 worsen(
                     .distrustedCA, on: name, .degraded, "\(name) has other \(role.rawValue) CAs than most members",

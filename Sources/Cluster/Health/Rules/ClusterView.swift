@@ -258,24 +258,6 @@ package struct ClusterView: Sendable {
                 + "If the cluster's hosts are lost", .restore)
     }
 
-    /// By voter, the SHA-256 of each CA in its bundle. The first one issues. Those that have not reported a bundle are left out.
-    package func trustedCAs(_ role: CARole) -> [String: [String]] {
-        let voters = record?.activeMembership?.voters.map(\.name) ?? []
-        return agents.mapValues { role == .client ? $0.clientTrustDigests : $0.peerTrustDigests }.filter {
-            voters.contains($0.key) && !$0.value.isEmpty
-        }
-    }
-
-    /// Whether a new member with this intermediate CA would trust other CAs than the voters, as after a change that its host has missed.
-    package func differsFromVoters(_ intermediate: AgentPB.CertificateState, on host: String) -> Bool {
-        guard let role = CARole(rawValue: intermediate.name), let inventory = record?.inventory.inventory,
-            case let bundles = trustedCAs(role), !bundles.isEmpty, bundles[host] == nil, !intermediate.trustDigests.isEmpty
-        else { return false }
-        guard role.settings(inventory).files == nil else { return !bundles.values.contains(intermediate.trustDigests) }
-        // Early in a rotation, the voters also trust a CA that has not issued anything.
-        return !bundles.values.contains { intermediate.trustDigests.allSatisfy($0.contains) }
-    }
-
     /// The intermediate CAs of machines whose names have passed to others: the spare was enrolled again, and has none of them.
     package var certificatesOfReplacedSpares: [AgentPB.IssuedCertificate] {
         guard let record, let membership = record.activeMembership, record.openOperation == nil else { return [] }

@@ -96,7 +96,7 @@ extension ClusterView {
         if inventory.artifact.file != nil, record?.release == nil, !hasCurrentRelease(host) {
             return "only an operator can upload spec.server.artifact.file"
         }
-        if agent.intermediates.contains(where: { differsFromVoters($0, on: host) }) {
+        if agent.intermediates.contains(where: { VoterBundles.differ(from: $0, on: host, self) }) {
             return "it has other CAs than the members (\(Remedy.distributeCAs))"
         }
         let held = agent.intermediates.filter(\.problem.isEmpty).map(\.name)
