@@ -288,7 +288,8 @@ def test_peers_cannot_move_to_a_ca_that_does_not_keep_applications_out(env, dire
 
 
 def test_patroni_gets_no_bundle_without_its_root(env, directory):
-    own, root, issuing = create_ca(f"{directory}/own"), create_ca(f"{directory}/root"), Credentials.at(f"{directory}/issuing")
+    own, issuing = create_ca(f"{directory}/own"), Credentials.at(f"{directory}/issuing")
+    root = create_ca(f"{directory}/root", "basicConstraints=critical,CA:TRUE,pathlen:1")
     openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2000", "-subj", "/CN=issuing",
             "-keyout", issuing.key, "-out", issuing.certificate, "-CA", root.certificate, "-CAkey", root.key)
     tls = "{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % (own.certificate, own.key)
@@ -296,8 +297,13 @@ def test_patroni_gets_no_bundle_without_its_root(env, directory):
     admit(cluster, Connected(cluster, "shop", "patroni"))
     own.certificate.write_text(own.certificate.read_text() + issuing.certificate.read_text())
     assert "Patroni cannot verify" in cluster.operator.covey("certs", "renew", "--yes", code=(1, 3))
-    own.certificate.write_text(own.certificate.read_text() + root.certificate.read_text())
+    trusted = own.certificate.read_text()
+    own.certificate.write_text(trusted + root.certificate.read_text())
     cluster.operator.covey("certs", "renew")
+
+    own.certificate.write_text(issuing.certificate.read_text() + root.certificate.read_text() + trusted)
+    shutil.copy(issuing.key, own.key)
+    assert "path length constraint exceeded" in cluster.operator.covey("certs", "renew", "--yes", code=(1, 3))
 
 
 @pytest.mark.parametrize("kind", ENGINES)

@@ -62,11 +62,32 @@ package struct ApplicationCertificates {
         if needsRoots, let orphan = bundle.first(where: { one in !bundle.contains { $0.subject == one.issuer } }) {
             throw .library(what: path, reason: "Patroni cannot verify \(orphan.subject) without \(orphan.issuer). Append that CA: \(guide)")
         }
+        if needsRoots, let reason = try errorUpToRoot(issuer, bundle, now: now) {
+            let advice = "Append the right root. If it allows no further CA, set spec.tls.renewal: operator. See \(guide)"
+            throw .library(what: path, reason: "Patroni could not verify the members: \(reason). \(advice)")
+        }
         var trial = CertificateTemplate(commonName: "trial", usages: [.client], now: now, validitySeconds: 60)
         if try !trial.excludeFromPeerPorts(issuer: issuer), try peersMayTrust(issuer.certificate) {
             let advice = "Give the peers a CA of their own, or permit that address: \(guide)"
             throw .library(what: path, reason: "an application could act as a member, because this CA must not certify 0.0.0.0. \(advice)")
         }
+    }
+
+    /// Verifies a chain like a member's. Other clients stop at the first CA that they trust, and so ignore the limits of those above it.
+    private func errorUpToRoot(_ issuer: CertificateAuthority, _ bundle: [Certificate], now: Int64) throws(PKIError) -> String? {
+        func template(_ name: String, isCA: Bool) -> CertificateTemplate {
+            CertificateTemplate(
+                commonName: name, organizations: [cas.inventory.name], usages: isCA ? [] : [.server], isCA: isCA, now: now,
+                validitySeconds: 60)
+        }
+        var signer = issuer
+        if cas.inventory.renewsOnHosts {
+            let key = try PrivateKey.generate()
+            signer = try CertificateAuthority(certificate: issuer.issue(template("host", isCA: true), for: key), key: key)
+        }
+        let chain = [try signer.issue(template("trial", isCA: false), for: PrivateKey.generate()), signer.certificate] + bundle
+        return CertificateChainVerifier.verificationError(
+            chain, trusted: bundle.filter { $0.subject == $0.issuer }, usages: [.server], at: nil)
     }
 
     private func peersMayTrust(_ ca: Certificate) throws(PKIError) -> Bool {
