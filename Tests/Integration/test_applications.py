@@ -684,6 +684,8 @@ def test_a_cluster_with_connectors_moves_to_the_users_own_ca(env, directory):
 
     cluster.operator.configure(tls=None)
     assert "Keep mode files" in cluster.operator.covey("apply", "--yes", code=3) and app.works("a")
+    for words in (["renew"], ["rotate-ca", "peer"]):
+        assert "OUTDATED" in cluster.operator.covey("certs", *words, "--yes", code=3)
 
 
 @long

@@ -1,5 +1,6 @@
 // Issues hosts' certificates with the CAs on this machine.
 
+import Advice
 import AgentProtocol
 import Crypto
 import Inventory
@@ -60,6 +61,15 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         guard role.settings(cas.inventory).files != nil, !intermediate.trustDigests.isEmpty else { return true }
         // The bundle was parsed when it was loaded.
         return intermediate.trustDigests == (try? trustedFingerprints(role))
+    }
+
+    package func checkServes(_ inventory: Inventory) throws(OperationError) {
+        for role in CARole.allCases where role.settings(inventory).files?.certificate != role.settings(cas.inventory).files?.certificate {
+            throw OperationError(
+                .refused,
+                text: "OUTDATED: spec.tls.\(role.rawValue)CA in your inventory file is not what is in effect. If the file is behind, run: "
+                    + "\(Remedy.pull). If you have changed it, run: \(Remedy.apply)")
+        }
     }
 
     package func bundle(_ role: CARole) -> [UInt8] { cas.bundle(CAKind(role)) }
@@ -133,6 +143,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
     }
 
     package func connectorUpdate(_ inventory: Inventory, _ record: ClusterRecord?) throws(OperationError) -> ConnectorUpdate {
+        if !inventory.applications.allSatisfy(\.connectors.isEmpty) { try checkServes(inventory) }
         do { return try ApplicationCertificates(cas).update(inventory, record, now: runtime.now) } catch { throw OperationError(error) }
     }
 

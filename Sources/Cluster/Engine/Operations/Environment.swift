@@ -149,6 +149,8 @@ package protocol CertificateIssuer: Sendable {
     func issueLeaf(_ kind: String, to host: Inventory.Host, _ inventory: Inventory, request: [UInt8]) throws(OperationError) -> Issued
     /// Whether the CA that issues certificates now has issued this intermediate. With the user's CA, its bundle must match too.
     func isCurrent(_ intermediate: AgentPB.CertificateState, _ role: CARole) -> Bool
+    /// Refuses an inventory that takes its CAs from other places than this machine's inventory file does.
+    func checkServes(_ inventory: Inventory) throws(OperationError)
     /// The CAs that members must trust, in PEM form.
     func bundle(_ role: CARole) -> [UInt8]
     /// The SHA-256 of the issuing CA's certificate; nil if its key is not on this machine.
