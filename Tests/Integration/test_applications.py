@@ -554,7 +554,8 @@ def test_a_move_to_external_certificates_is_announced(env, directory):
 def test_an_eviction_that_rotates_the_cas_names_the_applications(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     Copied(cluster, "hand")
-    assert "CUTS OFF hand" in cluster.operator.covey("host", "evict", "n4", "--rotate-cas", "--yes")
+    assert "CUTS OFF hand" in cluster.operator.covey("host", "evict", "n4", "--rotate-cas", code=3)
+    cluster.operator.covey("host", "evict", "n4", "--rotate-cas", "--yes")
 
 
 def test_a_rotation_waits_for_an_idle_application(env, directory):

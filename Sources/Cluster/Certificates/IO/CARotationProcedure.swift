@@ -131,8 +131,7 @@ package struct CARotationProcedure: Procedure {
         impact.losses += losses
         if isCompromised, role == .client { impact.losses.append(.clientCA) }
         if impact.losses.contains(.clientCA) || impact.losses.contains(.replaceCA(.client)) {
-            let names = Set((view.record?.content.credentials ?? []).compactMap(\.application)).sorted()
-            impact.losses += names.map { .application($0, "until it has the new CA and a new certificate, and has been restarted") }
+            impact.losses += Loss.applicationsOfClientCA(view.record?.content)
         }
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised || view.record?.exposedCAs.contains { $0.role == role.rawValue } == true

@@ -9,15 +9,21 @@ import Rules
 package struct HostEviction: EmergencyProcedure {
     package static let kind = "evict"
     private let name: String
+    /// The caller replaces the client CA afterwards, and one confirmation may have to cover both.
+    private var precedesClientCARotation = false
 
     private init(_ name: String) { self.name = name }
     package init(_ arguments: [String], _ options: OperationOptions) { name = arguments.first ?? "" }
     package var arguments: [String] { [name] }
     package var options: OperationOptions { OperationOptions(distrusted: [name]) }
 
-    package static func run(_ name: String, _ coordinator: Coordinator) async throws(OperationError) {
+    package static func run(_ name: String, _ coordinator: Coordinator, precedesClientCARotation: Bool = false)
+        async throws(OperationError)
+    {
         coordinator.agents.exclude([name])
-        try await coordinator.run(HostEviction(name))
+        var eviction = HostEviction(name)
+        eviction.precedesClientCARotation = precedesClientCARotation
+        try await coordinator.run(eviction)
     }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
@@ -51,6 +57,7 @@ package struct HostEviction: EmergencyProcedure {
             impact.tolerance = impact.tolerance ?? restarts.tolerance
         }
         if current.backup != nil, !record.evicted.contains(name) { impact.losses.append(.backups(signedBy: name)) }
+        if precedesClientCARotation { impact.losses += [.clientCA] + Loss.applicationsOfClientCA(record) }
         let target = try coordinator.checking {
             guard current.hosts.contains(where: { $0.name == name }) else { return record.inventory }
             return try record.inventory.withoutHost(name)

@@ -46,6 +46,13 @@ package enum Loss: Sendable, Hashable {
     /// An application stops working, for the reason given.
     case application(String, String)
 
+    /// Those that a new client CA without a cross-certificate cuts off.
+    package static func applicationsOfClientCA(_ record: ClusterRecord?) -> [Loss] {
+        Set((record?.credentials ?? []).compactMap(\.application)).sorted().map {
+            .application($0, "until it has the new CA and a new certificate, and has been restarted")
+        }
+    }
+
     package static let adviceForLostRevocations = "If anybody or any host has left, " + stepsAfterLostRevocations
     /// A routine rotation alone would pass the new CAs on to a full operator who has left.
     package static let stepsAfterLostRevocations =

@@ -30,8 +30,8 @@ extension ClusterCommand {
         if rotates, session.identity.caSet == nil {
             throw OperationError(.refused, text: "--rotate-cas needs the CA keys. To evict \(name) from here, omit it")
         }
-        try await HostEviction.run(name, session.coordinator)
         let roles = [CARole.peer, .client].filter { rotates && CARotationProcedure.obstacle(CAKind($0), inventory) == nil }
+        try await HostEviction.run(name, session.coordinator, precedesClientCARotation: roles.contains(.client))
         var rotated: [CARole] = []
         defer {
             TerminalOutput.data(EvictionChecklist(session).text(name, rotated: rotated, skipped: Array(roles.dropFirst(rotated.count))))
