@@ -1,6 +1,6 @@
 // Resolves host names for an event loop. `getaddrinfo` blocks, so it runs on a separate thread, which is started on first use; literal
-// addresses do not need it. While a lookup is pending, further requests for that name get the last known addresses, so a hanging DNS server
-// does not cut off members whose addresses have not changed.
+// addresses do not need it. While a lookup is pending, and if no name server answers it, requests get the addresses that this process last
+// knew. So a failure of DNS does not cut off members whose addresses have not changed.
 
 import CLinux
 import Glibc
@@ -15,10 +15,12 @@ package final class DNSResolver {
         var port: String
     }
 
+    /// Shared, so that a proxy can use a member that only its probes have reached so far.
+    private static let known = Mutex<[Name: [SocketAddress]]>([:])
+
     private let loop: EventLoop
     private var queue: BlockingQueue<@Sendable () -> Void>?
     private var pending: [Name: [(LookupResult) -> Void]] = [:]
-    private var known: [Name: [SocketAddress]] = [:]
 
     package init(_ loop: EventLoop) { self.loop = loop }
 
@@ -43,7 +45,7 @@ package final class DNSResolver {
 
     private func lookUp(_ name: Name, _ done: @escaping (LookupResult) -> Void) {
         if let waiting = pending[name] {
-            if let known = known[name] { return done(.success(known)) }
+            if let known = Self.known.withLock({ $0[name] }) { return done(.success(known)) }
             pending[name] = waiting + [done]
             return
         }
@@ -70,8 +72,15 @@ package final class DNSResolver {
         }
     }
 
-    private func resolved(_ name: Name, _ response: LookupResult) {
-        if case .success(let addresses) = response { known[name] = addresses }
+    private func resolved(_ name: Name, _ result: LookupResult) {
+        let response = Self.known.withLock { known in
+            switch result {
+            case .success(let addresses): known[name] = addresses
+            case .failure(let error) where error.detail == SocketAddress.unknownName: known[name] = nil
+            case .failure: break
+            }
+            return known[name].map(LookupResult.success) ?? result
+        }
         let waiting = pending.removeValue(forKey: name) ?? []
         for done in waiting { done(response) }
     }
