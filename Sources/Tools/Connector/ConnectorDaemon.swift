@@ -122,6 +122,8 @@ final class ConnectorDaemon: ProxyRouting {
         probing.remove(member)
         switch result {
         case .success(let voters): selection.succeeded(member, voters: Array(voters.prefix(Self.hostsMax)), at: now)
+        // The probes share the application's rate limit, and a refusal says nothing about the member.
+        case .failure(.status(let status)) where status.message.hasPrefix("covey: too many requests"): break
         case .failure(let error):
             selection.failed(member)
             lastProbeError = "\(member): \(error)"
