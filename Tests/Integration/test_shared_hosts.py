@@ -54,6 +54,9 @@ def test_one_certificate_serves_all_clusters_across_renewals(env, directory):
         cluster.operator.covey("certs", "renew", "n1")
     connect()
 
+    assert value in events.operator.covey("env", "--application", "kubeadm")
+    assert "CUTS OFF kubeadm: none of its endpoints" in events.operator.covey("member", "replace", "n1", "n2", code=3)
+
     # The documented rotation of the main cluster's CA.
     operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
     connect()

@@ -3578,12 +3578,13 @@ package enum AgentPB {
         package var der: Bytes = []
         package var isDeclared: Bool = false
         package var cas: [String] = []
+        package var resources: [String] = []
 
         package init() {}
         package init(
             ca: String = "", serial: String = "", owner: String = "", notAfter: Int64 = 0, revoked: Int64 = 0, hasCaKeys: Bool = false,
             address: String = "", notBefore: Int64 = 0, endpoints: [String] = [], passwordHash: String = "", connector: String = "",
-            der: Bytes = [], isDeclared: Bool = false, cas: [String] = []
+            der: Bytes = [], isDeclared: Bool = false, cas: [String] = [], resources: [String] = []
         ) {
             self.ca = ca
             self.serial = serial
@@ -3599,6 +3600,7 @@ package enum AgentPB {
             self.der = der
             self.isDeclared = isDeclared
             self.cas = cas
+            self.resources = resources
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3618,12 +3620,14 @@ package enum AgentPB {
                 case 12: try reader.read(&der)
                 case 13: try reader.read(&isDeclared)
                 case 14: try reader.read(&cas)
+                case 15: try reader.read(&resources)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(15, resources)
             writer.field(14, cas)
             writer.field(13, isDeclared)
             writer.field(12, der)
@@ -3657,6 +3661,7 @@ package enum AgentPB {
                 FieldDescriptor(12, "der", .bytes),
                 FieldDescriptor(13, "is_declared", .bool),
                 FieldDescriptor(14, "cas", .string, .repeated),
+                FieldDescriptor(15, "resources", .string, .repeated),
             ])
     }
 

@@ -42,6 +42,13 @@ private func handOutEndpoints(_ command: ClusterCommand, _ session: OperatorSess
         for index in record.issued.indices where isCopiedByHand(record.issued[index]) { record.issued[index].endpoints = endpoints }
     }
     try await session.coordinator.run(update, view: view)
+    if let resources = record.issued.last(where: isCopiedByHand)?.resources, !resources.isEmpty {
+        let entries = resources.map { KubeadmOverride.entry($0, endpoints) }
+        if command.values.asJSON { TerminalOutput.json(["overrides": .array(entries.map { .string($0) })]) }
+        let heading = "# In the API server's --etcd-servers-overrides, replace the entries of these resources:\n"
+        TerminalOutput.data(heading + entries.joined(separator: ",") + "\n")
+        return 0
+    }
     let kind = record.inventory.inventory.applications.first { $0.name == name }?.kind
     let configuration = ApplicationConfiguration(
         kind ?? (name == AgentPB.IssuedCertificate.kubeadm.application ? .kubernetes : .generic), cluster: command.inventory.name,

@@ -9,6 +9,7 @@ import Inventory
 import JSON
 import Linux
 import Operations
+import Primitives
 import Rules
 
 extension Subcommand {
@@ -68,7 +69,10 @@ extension Subcommand {
             TerminalOutput.problem("\(error)", of: "kubeadm")
             return 1
         }
-        defer { record(credential, command) }
+        defer {
+            record(credential, command)
+            record(credential, in: overrides)
+        }
         let checks =
             [KubeadmPreflight(endpoints: endpoints, certificates: output, readsKey: !overrides.isEmpty)]
             + overrides.map { KubeadmPreflight(endpoints: $0.endpoints, certificates: output, readsKey: true) }
@@ -108,9 +112,22 @@ extension Subcommand {
                 _ = try session.membership(view)
                 try await session.coordinator.run(CredentialChange(credential), view: view)
             } catch {
-                session.console.log("! only this machine lists the certificate, until its next operation: \(error.text)")
+                let advice = "\(command.inventory.name) does not know the API server's endpoints, so repeat this command"
+                session.console.log("! \(advice): \(error.text)")
             }
             return 0
+        }
+    }
+
+    /// Each cluster must know what the API server was given, to warn before it takes that away.
+    private static func record(_ credential: AgentPB.IssuedCertificate, in overrides: [KubeadmOverride]) {
+        for group in Dictionary(grouping: overrides, by: \.endpoints).values {
+            var own = credential
+            own.endpoints = group[0].endpoints
+            own.resources = group.map(\.resource)
+            own.isDeclared = own.isDeclared && group[0].command.inventory.applications.contains { $0.name == own.application }
+            own.cas += group[0].trusted.map { Hexadecimal.encode($0.fingerprint) }.filter { !credential.cas.contains($0) }
+            record(own, group[0].command)
         }
     }
 

@@ -15,10 +15,14 @@ struct KubeadmOverride {
     let endpoints: [String]
     /// The CAs that its members trust, one of which has issued their certificates.
     let trusted: [Certificate]
-    private let resource: String
-    private let file: InventoryFile
+    let resource: String
+    /// The command as if it had been given this cluster's inventory.
+    let command: ClusterCommand
+    private var file: InventoryFile { command.file }
 
-    var entry: String { "\(resource)#\(endpoints.joined(separator: ";"))" }
+    var entry: String { Self.entry(resource, endpoints) }
+
+    static func entry(_ resource: String, _ endpoints: [String]) -> String { "\(resource)#\(endpoints.joined(separator: ";"))" }
 
     static func all(_ command: ClusterCommand) throws(OperationError) -> [KubeadmOverride] {
         do {
@@ -30,12 +34,15 @@ struct KubeadmOverride {
 
     private init(_ resource: String, path: String, _ command: ClusterCommand) throws {
         let file = try InventoryFile.read(path)
-        let state = try ClusterLocation.find(inventory: path)?.stateDirectory ?? command.values.text("state-dir")
-        let directory = try StateDirectory(state, of: file.inventory)
+        var values = command.values
+        if let state = try ClusterLocation.find(inventory: path)?.stateDirectory { values.set("state-dir", .text(state), from: .flag) }
+        self.command = try ClusterCommand(name: command.name, words: [], values: values, file: file)
+        let directory = self.command.directory
         guard !file.inventory.clientCA.isNone else {
             throw OperationError(.refused, text: "\(path) has no TLS for clients, but the API server has one setting for all clusters")
         }
-        (self.resource, self.file, endpoints) = (resource, file, try directory.memberHosts(file).map(\.clientURL))
+        self.resource = resource
+        endpoints = try directory.memberHosts(file).map(\.clientURL)
         trusted = try Certificate.chain(pem: ClusterCAs(directory, file.inventory).bundleForClients, source: "the client CA of \(path)")
     }
 
