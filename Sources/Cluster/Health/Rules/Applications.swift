@@ -294,6 +294,12 @@ package struct Applications {
             found.append(
                 (client.label, "\(client.usesGateway ? gateway : "it needs a password, or a user of its name with a role"). \(declare)"))
         }
+        // Until now the prefixes have had no effect, so nothing has shown whether they are right.
+        for application in target.applications where valid.contains(where: { $0.application == application.name }) {
+            guard !application.writePrefixes.contains("*") else { continue }
+            let prefixes = (application.writePrefixes + application.readPrefixes).joined(separator: ", ")
+            found.append((application.name, "unless it uses only keys under \(prefixes). Compare those with: \(Remedy.show(.diskUsage))"))
+        }
         guard !seesClients || inventory.clientCA.isNone else { return found }
         return found + [("other clients", "those without a user are refused. These members do not report who is connected")]
     }
