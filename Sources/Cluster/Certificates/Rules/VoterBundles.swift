@@ -17,7 +17,8 @@ package struct VoterBundles {
     /// Whether a new member with this intermediate CA would trust other CAs than the voters, as after a change that its host has missed.
     package static func differ(from intermediate: AgentPB.CertificateState, on host: String, _ view: ClusterView) -> Bool {
         guard let role = CARole(rawValue: intermediate.name), let inventory = view.record?.inventory.inventory,
-            case let bundles = VoterBundles(role, view).digests, !bundles.isEmpty, bundles[host] == nil, !intermediate.trustDigests.isEmpty
+            CARole.issuedByCovey(inventory).contains(role), case let bundles = VoterBundles(role, view).digests, !bundles.isEmpty,
+            bundles[host] == nil, !intermediate.trustDigests.isEmpty
         else { return false }
         guard role.settings(inventory).files == nil else { return !bundles.values.contains(intermediate.trustDigests) }
         // Early in a rotation, the voters also trust a CA that has not issued anything.
