@@ -63,8 +63,8 @@ package struct ApplicationCertificates {
             throw .library(what: path, reason: "Patroni cannot verify \(orphan.subject) without \(orphan.issuer). Append that CA: \(guide)")
         }
         if needsRoots, let reason = try errorUpToRoot(issuer, bundle, now: now) {
-            let advice = "Append the right root. If it allows no further CA, set spec.tls.renewal: operator. See \(guide)"
-            throw .library(what: path, reason: "Patroni could not verify the members: \(reason). \(advice)")
+            let advice = "Append the right root, and check its name constraints. If it limits the path, set spec.tls.renewal: operator"
+            throw .library(what: path, reason: "Patroni could not verify the members: \(reason). \(advice): \(guide)")
         }
         var trial = CertificateTemplate(commonName: "trial", usages: [.client], now: now, validitySeconds: 60)
         if try !trial.excludeFromPeerPorts(issuer: issuer), try peersMayTrust(issuer.certificate) {
@@ -75,19 +75,21 @@ package struct ApplicationCertificates {
 
     /// Verifies a chain like a member's. Other clients stop at the first CA that they trust, and so ignore the limits of those above it.
     private func errorUpToRoot(_ issuer: CertificateAuthority, _ bundle: [Certificate], now: Int64) throws(PKIError) -> String? {
-        func template(_ name: String, isCA: Bool) -> CertificateTemplate {
-            CertificateTemplate(
-                commonName: name, organizations: [cas.inventory.name], usages: isCA ? [] : [.server], isCA: isCA, now: now,
-                validitySeconds: 60)
-        }
+        let inventory = cas.inventory
+        let key = try PrivateKey.generate()
         var signer = issuer
-        if cas.inventory.renewsOnHosts {
-            let key = try PrivateKey.generate()
-            signer = try CertificateAuthority(certificate: issuer.issue(template("host", isCA: true), for: key), key: key)
+        if inventory.renewsOnHosts {
+            let profile = CertificateTemplate(
+                commonName: "host", organizations: [inventory.name], usages: [], isCA: true, now: now, validitySeconds: 60)
+            signer = try CertificateAuthority(certificate: issuer.issue(profile, for: key), key: key)
         }
-        let chain = [try signer.issue(template("trial", isCA: false), for: PrivateKey.generate()), signer.certificate] + bundle
-        return CertificateChainVerifier.verificationError(
-            chain, trusted: bundle.filter { $0.subject == $0.issuer }, usages: [.server], at: nil)
+        let roots = bundle.filter { $0.subject == $0.issuer }
+        for host in inventory.hosts {
+            let chain =
+                [try signer.issue(CertificateKind.server.profile(host, inventory, now: now), for: key), signer.certificate] + bundle
+            if let error = CertificateChainVerifier.verificationError(chain, trusted: roots, usages: [.server], at: nil) { return error }
+        }
+        return nil
     }
 
     private func peersMayTrust(_ ca: Certificate) throws(PKIError) -> Bool {
