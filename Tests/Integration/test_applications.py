@@ -580,6 +580,8 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     app, copy = Connected(cluster, "app"), Copied(cluster, "hand")
     admit(cluster, app)
     put(new, old)
+    assert "DO NOT INSTALL" in cluster.operator.covey("certs", "issue", "early")
+    cluster.operator.covey("certs", "revoke", "early", "--yes", code=(0, 4))
     assert "covey certs renew" in cluster.operator.covey("apply") and app.works("a")
     renew(old, new)
     until(lambda: app.files()[0].read_text().count("BEGIN") == 2, "the connector lacks the new CA")
