@@ -247,12 +247,26 @@ package struct Applications {
         return (valid.map(holder) + unlisted.map(\.label) + (seesClients ? [] : ["other clients"])).map { ($0, text) }
     }
 
-    /// Nothing shows which name a client verifies. One that all voters have is a load balancer's, so a new voter needs it too.
+    /// An extra name that all voters have is a load balancer's, so a new voter needs it too.
+    private var sharedNames: [String] {
+        let names = inventory.voters.map { inventory.extraNames[$0.name] ?? [] }
+        return (names.first ?? []).filter { name in names.allSatisfy { $0.contains(name) } }
+    }
+
+    private var sparesWithoutSharedNames: [Symptom] {
+        guard inventory.maintenance.replacesMembers else { return [] }
+        return inventory.hosts.filter { $0.role == .spare }.compactMap { spare in
+            guard let name = sharedNames.first(where: { inventory.extraNames[spare.name]?.contains($0) != true }) else { return nil }
+            let text = "if \(spare.name) replaces a member, clients that connect to \(name) reject it. List that in spec.tls.leaf.extraSANs"
+            return Symptom(.applicationEndpoints, on: spare.name, .healthy, text, [.apply])
+        }
+    }
+
+    /// Nothing shows which name a client verifies.
     private func lostNames(_ target: Inventory) -> Reasons {
         func names(_ host: Inventory.Host) -> [String] { inventory.extraNames[host.name] ?? [] }
-        let shared = inventory.voters.flatMap(names).filter { name in inventory.voters.allSatisfy { names($0).contains(name) } }
         return target.voters.flatMap { host in
-            let needed = inventory.voters.first { $0.name == host.name }.map(names) ?? shared
+            let needed = inventory.voters.first { $0.name == host.name }.map(names) ?? sharedNames
             let text = "the certificate of \(host.name) will lack that name. To avoid this, list it in spec.tls.leaf.extraSANs.\(host.name)"
             return needed.filter { $0 != host.address && target.extraNames[host.name]?.contains($0) != true }.map {
                 ("clients that connect to \($0)", text)
@@ -367,6 +381,7 @@ package struct Applications {
         var found =
             expiringCredentials + expiringConnections + unfetchedCertificates + unusedSuccessors + shrunkenEndpoints + connectorProblems
         found += missingUsers + distrustedCredentials + unconfirmedRevocations + survivingConnections + openPeerPorts
+        found += sparesWithoutSharedNames
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
