@@ -343,6 +343,29 @@ def test_a_connector_with_a_password_logs_in_once_authentication_is_enabled(env,
     shop.process.wait_for("3 of 3")
 
 
+@long
+def test_a_throttled_application_keeps_its_connections(env, directory):
+    cluster = Deployment(env, directory, auth=AUTHENTICATION)
+    for host in cluster.voters:
+        (host.configuration / "server.d").mkdir(parents=True)
+        (host.configuration / "server.d/limits.yaml").write_text('client-limits: "app bytes=200KB"\n')
+    app = Connected(cluster.bootstrap(), "app")
+    admit(cluster, app)
+    app.process.wait_for("3 of 3")
+    with app.channel() as channel:
+        responses, refusals = watch(env, channel, b"/app/watched"), []
+
+        def is_written():
+            try:
+                return call(env, channel, "/etcdserverpb.KV/Put", key=b"/app/large", value=bytes(150_000))
+            except grpc.RpcError as error:
+                refusals.append(error.details())
+
+        for _ in range(20):
+            until(is_written, "the write stays refused")
+        assert refusals and all("too many requests" in text for text in refusals) and responses.is_active()
+
+
 def test_a_clock_that_is_ahead_issues_no_certificate(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app = Connected(cluster, "app")
@@ -532,7 +555,8 @@ def test_enabling_authentication_names_who_is_refused(env, directory):
         operator.covey("certs", "revoke", name, "--yes")
     shop = Copied(cluster, "shop")
     operator.configure(auth=AUTHENTICATION)
-    operator.covey("apply")
+    assert "CUTS OFF shop: unless it uses only keys under /service/" in operator.covey("apply", code=3)
+    operator.covey("apply", "--yes")
     operator.covey("kubeadm")
     shop.put_through_gateway("/service/shop/leader")
 

@@ -196,6 +196,21 @@ def test_a_name_server_that_is_down_is_not_taken_for_an_unknown_name(site):
     site.wait_for_status("name resolution")
 
 
+def test_a_connector_serves_while_no_name_server_answers(site, options):
+    site.set_zone(zone(host.address for host in site.hosts))
+    site.describe(NAMES)
+    site.create()
+    host = site.extra
+    host.put(options.covey, "/usr/bin/covey", mode=0o755)
+    done = host.run(["covey", "connect", "app", NAMES[0]])
+    site.edit("spec:\n", "spec:\n" + done.stderr[done.stderr.index("  applications:"):])
+    site.run("covey apply")
+    until(lambda: "3 of 3" in host.property("covey-connector@app", "StatusText"), 60, "the connector reaches no member")
+    host.run(["tee", "/etc/resolv.conf"], input="nameserver 127.0.0.1\n")
+    site.run("covey restart --soak 0s")
+    sh(host, done.stdout + "covey ctl put /app/a 1")
+
+
 def test_members_rejoin_and_join_while_the_first_name_server_is_down(site):
     site.set_zone(zone(host.address for host in site.hosts))
     site.describe(NAMES)

@@ -78,6 +78,15 @@ import Testing
         #expect(try known.losses(under: document([1, 2, 3], named: [2, 3]).inventory).count == 2)
     }
 
+    @Test(arguments: ["managed", "external, directory: /etc/pki/kv"])
+    func `a spare's outdated CAs count only while its intermediate CA would be used`(mode: String) throws {
+        let document = try Fixture.document(spec: "tls: {clientCA: {mode: \(mode)}}")
+        var view = try Fixture.view(of: Fixture.record { $0.inventory = document })
+        view.agents["kv1"]?.clientTrustDigests = ["new"]
+        let held = AgentPB.CertificateState(name: "client", trustDigests: ["new", "old"])
+        #expect(VoterBundles.differ(from: held, on: "kv4", view) == (mode == "managed"))
+    }
+
     @Test func `a later certificate does not hide the endpoints of an earlier one`() throws {
         let known = try applications(credential(knowing: [1]), credential(serial: "2"))
         #expect(known.symptoms.map(\.level) == [.degraded] && known.dependingOn("kv1", missing: []) == ["app"])
