@@ -8,8 +8,8 @@ extension PendingRequests {
     package func reportPeriodically(_ events: ProgressLog) async {
         var waiting = WaitReporter(since: Clock.monotonic())
         var isOpen = false
-        while true {
-            try? await Task.sleep(for: .seconds(1))  // tasks are not cancelled
+        // The task is cancelled when its session ends, and a command may open several.
+        while (try? await Task.sleep(for: .seconds(1))) != nil {
             let now = Clock.monotonic()
             let open = overdue(at: now)
             if open.isEmpty {
