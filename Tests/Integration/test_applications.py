@@ -348,7 +348,7 @@ def test_a_throttled_application_keeps_its_connections(env, directory):
     cluster = Deployment(env, directory, auth=AUTHENTICATION)
     for host in cluster.voters:
         (host.configuration / "server.d").mkdir(parents=True)
-        (host.configuration / "server.d/limits.yaml").write_text('client-limits: "app bytes=200KB"\n')
+        (host.configuration / "server.d/limits.yaml").write_text('client-limits: "app requests=5"\n')
     app = Connected(cluster.bootstrap(), "app")
     admit(cluster, app)
     app.process.wait_for("3 of 3")
@@ -357,11 +357,11 @@ def test_a_throttled_application_keeps_its_connections(env, directory):
 
         def is_written():
             try:
-                return call(env, channel, "/etcdserverpb.KV/Put", key=b"/app/large", value=bytes(150_000))
+                return call(env, channel, "/etcdserverpb.KV/Put", key=b"/app/large")
             except grpc.RpcError as error:
                 refusals.append(error.details())
 
-        for _ in range(20):
+        for _ in range(100):
             until(is_written, "the write stays refused")
         assert refusals and all("too many requests" in text for text in refusals) and responses.is_active()
 
