@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from harness.addresses import free_port
 from harness.agents import Deployment
 
 pytestmark = pytest.mark.thorough
@@ -55,7 +56,10 @@ def test_one_certificate_serves_all_clusters_across_renewals(env, directory):
     connect()
 
     assert value in events.operator.covey("env", "--application", "kubeadm")
-    assert "CUTS OFF kubeadm: none of its endpoints" in events.operator.covey("member", "replace", "n1", "n2", code=3)
+    inventory = events.operator.file.read_text()
+    events.operator.file.write_text(inventory.replace("client: %d" % events.n1.ports["client"], "client: %d" % free_port()))
+    assert "CUTS OFF kubeadm: none of its endpoints" in events.operator.covey("apply", code=3)
+    events.operator.file.write_text(inventory)
 
     # The documented rotation of the main cluster's CA.
     operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
