@@ -91,6 +91,18 @@ package struct CredentialChange: Procedure {
 
     package init(_ arguments: [String], _ options: OperationOptions) { self.arguments = arguments }
 
+    /// The plan of a renewal may ask for the applications' files first, so a CA that the members lack is only a warning.
+    package static func checkMembersAcceptIssuer(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) {
+        guard let issuer = coordinator.environment.certificates, let current = view.record?.inventory.inventory else { return }
+        try issuer.checkServes(current)
+        let bundles = VoterBundles(.client, view).digests.values
+        guard current.clientCA.files != nil, let ca = issuer.fingerprint(.client), bundles.contains(where: { !$0.contains(ca) }) else {
+            return
+        }
+        let renew = Remedy.renewCertificates(host: nil).command(file: coordinator.file)
+        coordinator.console.log("! DO NOT INSTALL these files yet. The members reject their CA until you have run: \(renew)")
+    }
+
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) -> Proposal {
         var proposal = Proposal()
         proposal.ignoresPause = true

@@ -63,18 +63,6 @@ extension ClusterCommand {
         return name
     }
 
-    /// The plan of a renewal may ask for the applications' files first, so a CA that the members lack is only a warning.
-    func checkIssuesWhatMembersAccept(_ session: OperatorSession, _ view: ClusterView) throws(OperationError) {
-        guard let issuer = session.coordinator.environment.certificates, let current = view.record?.inventory.inventory else { return }
-        try issuer.checkServes(current)
-        let bundles = VoterBundles(.client, view).digests.values
-        guard current.clientCA.files != nil, let ca = issuer.fingerprint(.client), bundles.contains(where: { !$0.contains(ca) }) else {
-            return
-        }
-        let renew = Remedy.renewCertificates(host: nil).command(file: file.path)
-        session.console.log("! DO NOT INSTALL these files yet. The members reject their CA until you have run: \(renew)")
-    }
-
     fileprivate func issueCertificate(_ session: OperatorSession) async throws -> Int32 {
         let (name, seconds) = (try applicationName(), try CommonOptions.lifetimeSeconds(values.text("lifetime")))
         let output = StateDirectory.absolute(values.isSet("output-dir") ? values.text("output-dir") : name)
@@ -91,7 +79,7 @@ extension ClusterCommand {
             throw OperationError(
                 .refused, text: "\(file.path) differs from the cluster about \(name). First: \(Remedy.apply.command(file: file.path))")
         }
-        try checkIssuesWhatMembersAccept(session, view)
+        try CredentialChange.checkMembersAcceptIssuer(session.coordinator, view)
         let caSet = try ClusterCAs(directory, inventory)
         let key = try PrivateKey.generate()
         let kind = application?.kind ?? .generic

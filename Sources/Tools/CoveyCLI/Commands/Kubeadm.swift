@@ -41,7 +41,7 @@ extension Subcommand {
             let view = await session.reader.observe(.hosts, policy: .probe)
             try session.coordinator.environment.checkOwnClock(view)
             try session.coordinator.retireReplacedCAs(view.record?.content)
-            try command.checkIssuesWhatMembersAccept(session, view)
+            try CredentialChange.checkMembersAcceptIssuer(session.coordinator, view)
             return 0
         }
     }
