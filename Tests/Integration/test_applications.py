@@ -696,6 +696,17 @@ def test_etcd_gets_no_certificates_from_a_ca_that_it_has_not_loaded(env, directo
     cluster.operator.covey("certs", "renew", "--yes")
 
 
+@long
+def test_etcd_keeps_the_ca_of_its_certificates_after_it_has_got_only_the_new_bundle(env, directory):
+    old, new = create_ca(f"{directory}/old"), create_ca(f"{directory}/new")
+    cluster, put = with_own_client_ca(env, directory, old, voters=1, server=server_setting(env, "etcd35"))
+    put(new, old)
+    assert "NOTHING WAS RENEWED" in cluster.operator.covey("certs", "renew", "--yes")
+    cluster.operator.covey("restart", "--yes", "--soak=0s")
+    put(new)
+    assert "Append that CA" in cluster.operator.covey("certs", "renew", "--yes", code=3)
+
+
 def test_a_cluster_with_connectors_moves_to_the_users_own_ca(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app, own = Connected(cluster, "app"), create_ca(f"{directory}/own")

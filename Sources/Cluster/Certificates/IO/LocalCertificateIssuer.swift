@@ -82,6 +82,10 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         } catch { throw OperationError(error) }
     }
 
+    package func trustedSubjects(_ role: CARole) throws(OperationError) -> [String] {
+        do throws(PKIError) { return try Certificate.chain(pem: bundle(role)).map(\.subject) } catch { throw OperationError(error) }
+    }
+
     package var lostCAs: [CARole] { CARole.allCases.filter { cas.currentCA(CAKind($0)) != nil && cas.localCA(CAKind($0)) == nil } }
 
     package func replaceLostCA(_ role: CARole) throws(OperationError) {

@@ -41,13 +41,19 @@ package struct CertificateRenewal: Procedure {
                 continue
             }
             let bundles = VoterBundles(role, view).digests
-            let behind = bundles.filter { !own.contains($0.value[0]) && CertificateProvisioner.hasValidCertificates($0.key, view) }
+            let subjects = try environment.certificates?.trustedSubjects(role) ?? []
+            let behind = bundles.filter { host, digests in
+                // With etcd, a bundle can arrive long before the certificates of its first CA.
+                let held = view.agents[host]?.intermediates.first { $0.name == role.rawValue && $0.problem.isEmpty }
+                return (!own.contains(digests[0]) || held.map { !subjects.contains($0.issuer) } == true)
+                    && CertificateProvisioner.hasValidCertificates(host, view)
+            }
             // A member that has missed steps must be able to follow the others.
             guard let host = behind.keys.min(), !bundles.values.contains(own) else { continue }
             throw OperationError(
                 .refused,
                 text: "CERT: \(files.certificate) lacks the \(role.rawValue) CA that \(host) has its certificates from. Append that CA "
-                    + "(the first one in /etc/covey/\(inventory.name)/tls/\(role.bundle) on \(host)), and run the command again. "
+                    + "(it is in /etc/covey/\(inventory.name)/tls/\(role.bundle) on \(host)), and run the command again. "
                     + "Remove it from the file only after that: docs/how-to/use-your-own-ca.md")
         }
     }

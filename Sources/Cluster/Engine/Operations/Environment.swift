@@ -157,6 +157,8 @@ package protocol CertificateIssuer: Sendable {
     func fingerprint(_ role: CARole) -> String?
     /// The SHA-256 of each certificate in `bundle`.
     func trustedFingerprints(_ role: CARole) throws(OperationError) -> [String]
+    /// The subject of each certificate in `bundle`.
+    func trustedSubjects(_ role: CARole) throws(OperationError) -> [String]
     /// The CAs that this machine knows, but whose keys were lost.
     var lostCAs: [CARole] { get }
     /// Creates a CA that takes over at once. The lost one stays trusted until its rotation is completed.
