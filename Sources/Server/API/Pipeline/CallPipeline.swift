@@ -122,10 +122,9 @@ package final class CallPipeline {
 
     @inline(__always)
     private func refusal(of caller: Caller, isStream: Bool = false) -> GRPCStatus? {
-        if limiter.isEnabled, let refusal = limiter.overLimit(caller) { return refusal }
-        guard caller.requiresLeader, !member.hasLeader else { return nil }
         // The clients of a leader that has exited reconnect during the failover, and Go's client would end their watches for good.
-        return isStream && member.peers.isFailingOver ? nil : EtcdError.noLeader
+        if caller.requiresLeader, !member.hasLeader, !(isStream && member.peers.isFailingOver) { return EtcdError.noLeader }
+        return limiter.isEnabled ? limiter.overLimit(caller) : nil
     }
 
     /// Returns the lifetime of a call that may last for as long as its client stays.
