@@ -209,6 +209,9 @@ def test_a_connector_serves_while_no_name_server_answers(site, options):
     host.run(["tee", "/etc/resolv.conf"], input="nameserver 127.0.0.1\n")
     site.run("covey restart --soak 0s")
     sh(host, done.stdout + "covey ctl put /app/a 1")
+    sh(host, "sed -i 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf")
+    site.run("covey restart --soak 0s")
+    sh(host, done.stdout + "covey ctl put /app/a 1")
 
 
 def test_members_rejoin_and_join_while_the_first_name_server_is_down(site):

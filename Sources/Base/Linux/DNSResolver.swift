@@ -1,5 +1,5 @@
 // Resolves host names for an event loop. `getaddrinfo` blocks, so it runs on a separate thread, which is started on first use; literal
-// addresses do not need it. While a lookup is pending, and if no name server answers it, requests get the addresses that this process last
+// addresses do not need it. While a lookup is pending, and if it fails, requests get the addresses that this process last
 // knew. So a failure of DNS does not cut off members whose addresses have not changed.
 
 import CLinux
@@ -74,11 +74,8 @@ package final class DNSResolver {
 
     private func resolved(_ name: Name, _ result: LookupResult) {
         let response = Self.known.withLock { known in
-            switch result {
-            case .success(let addresses): known[name] = addresses
-            case .failure(let error) where error.detail == SocketAddress.unknownName: known[name] = nil
-            case .failure: break
-            }
+            // Not even "no such host" is reliable: with `myhostname` last in nsswitch.conf, a timeout looks the same.
+            if case .success(let addresses) = result { known[name] = addresses }
             return known[name].map(LookupResult.success) ?? result
         }
         let waiting = pending.removeValue(forKey: name) ?? []

@@ -58,8 +58,6 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
 
     /// The `call` of the error for a failed lookup.
     package static let lookupCall = "resolve"
-    /// The `detail` of that error if a name server has answered.
-    static let unknownName = "no such host"
 
     private static func resolve(host: String, port: String, flags: Int32) throws(SystemError) -> [SocketAddress] {
         var hints = unsafe addrinfo()
@@ -69,7 +67,7 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
         let result = unsafe getaddrinfo(host.isEmpty ? nil : host, port, &hints, &list)
         guard result == 0 else {
             // A name server that is down must not look like a name that does not exist.
-            let reason = result == EAI_NONAME ? unknownName : unsafe String(cString: gai_strerror(result))
+            let reason = result == EAI_NONAME ? "no such host" : unsafe String(cString: gai_strerror(result))
             throw SystemError(lookupCall, host, code: EADDRNOTAVAIL, detail: reason)
         }
         defer { unsafe freeaddrinfo(list) }
