@@ -555,7 +555,8 @@ def test_enabling_authentication_names_who_is_refused(env, directory):
         operator.covey("certs", "revoke", name, "--yes")
     shop = Copied(cluster, "shop")
     operator.configure(auth=AUTHENTICATION)
-    assert "CUTS OFF shop: unless it uses only keys under /service/" in operator.covey("apply", code=3)
+    plan = operator.covey("apply", code=3)
+    assert "CUTS OFF shop: unless it uses only keys under /service/" in plan and "CUTS OFF k8s: unless" in plan
     operator.covey("apply", "--yes")
     operator.covey("kubeadm")
     shop.put_through_gateway("/service/shop/leader")

@@ -309,7 +309,8 @@ package struct Applications {
                 (client.label, "\(client.usesGateway ? gateway : "it needs a password, or a user of its name with a role"). \(declare)"))
         }
         // Until now the prefixes have had no effect, so nothing has shown whether they are right.
-        for application in target.applications where valid.contains(where: { $0.application == application.name }) {
+        // A resumed bootstrap has no clients yet.
+        for application in target.applications where !inventory.enablesAuthentication || !valid.isEmpty {
             guard !application.writePrefixes.contains("*") else { continue }
             let prefixes = (application.writePrefixes + application.readPrefixes).joined(separator: ", ")
             found.append((application.name, "unless it uses only keys under \(prefixes). Compare those with: \(Remedy.show(.diskUsage))"))
