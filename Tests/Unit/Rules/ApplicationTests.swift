@@ -87,6 +87,12 @@ import Testing
         #expect(VoterBundles.differ(from: held, on: "kv4", view) == (mode == "managed"))
     }
 
+    @Test func `endpoints that were never recorded may be lost with any member`() throws {
+        let known = try applications(credential(knowing: []))
+        #expect(known.symptoms.map(\.level) == [.healthy])
+        #expect(try known.losses(under: Fixture.document([1, 2, 4]).inventory).map(\.key) == ["cut off app"])
+    }
+
     @Test func `a later certificate does not hide the endpoints of an earlier one`() throws {
         let known = try applications(credential(knowing: [1]), credential(serial: "2"))
         #expect(known.symptoms.map(\.level) == [.degraded] && known.dependingOn("kv1", missing: []) == ["app"])

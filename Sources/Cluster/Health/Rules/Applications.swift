@@ -157,6 +157,11 @@ package struct Applications {
         return worst.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
+    /// Those whose certificates were issued by an earlier release, or while the cluster was unreachable.
+    private var withUnknownEndpoints: [String] {
+        Set(valid.filter { $0.connector.isEmpty && $0.endpoints.isEmpty }.compactMap(\.application)).sorted()
+    }
+
     /// Advice for an application that may have moved to its connectors.
     private func unusedCopies(of name: String) -> String {
         guard record.credentials.contains(where: { $0.application == name && !$0.connector.isEmpty }) else { return "" }
@@ -218,6 +223,10 @@ package struct Applications {
             let advice = "First add \(after.joined(separator: ",")) to its configuration, and afterwards run"
             let text = "none of its endpoints stays a member. \(advice): \(Remedy.printEndpoints(application: $0.application))"
             return ($0.application, text + unusedCopies(of: $0.application))
+        }
+        for name in withUnknownEndpoints {
+            let advice = "Give it \(after.joined(separator: ",")), and afterwards run: \(Remedy.printEndpoints(application: name))"
+            found.append((name, "unless it has the endpoint of a member that stays. Its endpoints were not recorded. \(advice)"))
         }
         for application in inventory.applications where !before.contains(where: after.contains) {
             for connector in application.connectors where !isGradual || !isConnected(connector) {
@@ -382,7 +391,7 @@ package struct Applications {
         var found =
             expiringCredentials + expiringConnections + unfetchedCertificates + unusedSuccessors + shrunkenEndpoints + connectorProblems
         found += missingUsers + distrustedCredentials + unconfirmedRevocations + survivingConnections + openPeerPorts
-        found += sparesWithoutSharedNames
+        found += sparesWithoutSharedNames + unknownEndpoints
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
@@ -532,6 +541,14 @@ package struct Applications {
             let remedies: [Remedy] = [.printEndpoints(application: name), .revokeCertificate(application: name)]
             return Symptom(
                 .applicationEndpoints, level, "\(text). Configure it again on each host, or revoke its copied certificates", remedies)
+        }
+    }
+
+    private var unknownEndpoints: [Symptom] {
+        withUnknownEndpoints.map { name in
+            let text = "the endpoints of \(name) were not recorded. Compare its configuration with the present ones, or revoke it"
+            let remedies: [Remedy] = [.printEndpoints(application: name), .revokeCertificate(application: name)]
+            return Symptom(.applicationEndpoints, record.removedMembers.isEmpty ? .healthy : .degraded, text, remedies)
         }
     }
 
