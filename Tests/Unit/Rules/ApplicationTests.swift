@@ -99,10 +99,11 @@ import Testing
         #expect(try known.losses(under: Fixture.document([2, 3, 4]).inventory).map(\.key) == ["cut off app"])
     }
 
-    @Test func `an unknown client that has used only a leaving member is named`() throws {
+    @Test func `an unknown client is named, whichever member it is connected to`() throws {
         let known = try applications(seen: [.init(serial: "9", name: "vault", address: "10.0.1.1")])
         #expect(try known.losses(under: Fixture.document([2, 3, 4]).inventory).map(\.key) == ["cut off vault at 10.0.1.1"])
-        #expect(try known.losses(under: Fixture.document([1, 3, 4]).inventory).isEmpty)
+        #expect(try known.losses(under: Fixture.document([1, 3, 4]).inventory).map(\.key) == ["cut off vault at 10.0.1.1"])
+        #expect(try known.losses(under: Fixture.document([1, 2, 3, 4, 5]).inventory).isEmpty)
     }
 
     @Test func `an application that would not survive a failure makes the cluster unhealthy`() throws {

@@ -240,11 +240,9 @@ package struct Applications {
             let text = "no member that stays reports its connector. \(Self.adviceToOpenPorts)"
             found += connectors(reachingOnly: leaving).map { ($0, text) }
         }
-        let staying = inventory.voters.filter { after.contains($0.clientURL) }.compactMap { reports[$0.name] }.flatMap(\.entries)
-        for client in unlisted where client.age == 0 && !staying.contains(where: { $0.serial == client.serial }) {
-            found.append(
-                (client.label, "it has used no member that stays. Check that it has these endpoints: \(after.joined(separator: ","))"))
-        }
+        // A connection to a member that stays proves nothing, because a client like Patroni discovers members and forgets them again.
+        let text = "unless its configuration has a member that stays. Check that it has these endpoints: \(after.joined(separator: ","))"
+        found += unlisted.filter { $0.age == 0 }.map { ($0.label, text) }
         return found
     }
 
