@@ -63,7 +63,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         return intermediate.trustDigests == (try? trustedFingerprints(role))
     }
 
-    package func checkServes(_ inventory: Inventory) throws(OperationError) {
+    package func checkHasCAs(of inventory: Inventory) throws(OperationError) {
         for role in CARole.allCases where role.settings(inventory).files?.certificate != role.settings(cas.inventory).files?.certificate {
             throw OperationError(
                 .refused,
@@ -147,7 +147,7 @@ package final class LocalCertificateIssuer: CertificateIssuer {
     }
 
     package func connectorUpdate(_ inventory: Inventory, _ record: ClusterRecord?) throws(OperationError) -> ConnectorUpdate {
-        if !inventory.applications.allSatisfy(\.connectors.isEmpty) { try checkServes(inventory) }
+        if !inventory.applications.allSatisfy(\.connectors.isEmpty) { try checkHasCAs(of: inventory) }
         do { return try ApplicationCertificates(cas).update(inventory, record, now: runtime.now) } catch { throw OperationError(error) }
     }
 

@@ -241,7 +241,7 @@ package struct CertificateProvisioner: Sendable {
                     "\(host) needs certificates from the cluster's CAs, whose keys are not on this machine. Ask a full operator "
                     + "(\(Remedy.show(.operators))), or restore them here: \(Remedy.importRecoveryKit())")
         }
-        try issuer.checkServes(inventory)
+        try issuer.checkHasCAs(of: inventory)
         try environment.checkOwnClock(view)
         // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
         if view.ledger?.isClosed == true, view.record?.openOperation?.isRecovery == true { return issuer }

@@ -15,7 +15,7 @@ package struct CertificateRenewal: Procedure {
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
         let inventory = view.record?.inventory.inventory ?? coordinator.inventory
-        try coordinator.environment.certificates?.checkServes(inventory)
+        try coordinator.environment.certificates?.checkHasCAs(of: inventory)
         if Self.newOwnCAs(inventory, view, coordinator.environment).isEmpty {
             try CertificateProvisioner.checkCanProvision(arguments, appliesOwnCAs: true, inventory, view, coordinator.environment)
         }

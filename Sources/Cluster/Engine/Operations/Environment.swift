@@ -150,7 +150,7 @@ package protocol CertificateIssuer: Sendable {
     /// Whether the CA that issues certificates now has issued this intermediate. With the user's CA, its bundle must match too.
     func isCurrent(_ intermediate: AgentPB.CertificateState, _ role: CARole) -> Bool
     /// Refuses an inventory that takes its CAs from other places than this machine's inventory file does.
-    func checkServes(_ inventory: Inventory) throws(OperationError)
+    func checkHasCAs(of inventory: Inventory) throws(OperationError)
     /// The CAs that members must trust, in PEM form.
     func bundle(_ role: CARole) -> [UInt8]
     /// The SHA-256 of the issuing CA's certificate; nil if its key is not on this machine.

@@ -94,7 +94,7 @@ package struct CredentialChange: Procedure {
     /// The plan of a renewal may ask for the applications' files first, so a CA that the members lack is only a warning.
     package static func checkMembersAcceptIssuer(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) {
         guard let issuer = coordinator.environment.certificates, let current = view.record?.inventory.inventory else { return }
-        try issuer.checkServes(current)
+        try issuer.checkHasCAs(of: current)
         let bundles = VoterBundles(.client, view).digests.values
         guard current.clientCA.files != nil, let ca = issuer.fingerprint(.client), bundles.contains(where: { !$0.contains(ca) }) else {
             return
