@@ -679,8 +679,7 @@ def test_only_a_renewal_puts_the_users_ca_files_into_effect_and_it_includes_the_
         put(*bundle)
         operator.covey("certs", "renew", "--yes")
     assert not findings(cluster, "ca.distrusted")
-    (stored,) = cluster.n4.root.rglob("client.bundle")
-    assert stored.read_text() == new.certificate.read_text()
+    assert [path.read_text() for path in cluster.n4.root.rglob("client.bundle")] == [new.certificate.read_text()]
 
 
 @long
