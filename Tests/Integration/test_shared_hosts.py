@@ -58,7 +58,8 @@ def test_one_certificate_serves_all_clusters_across_renewals(env, directory):
     assert value in events.operator.covey("env", "--application", "kubeadm")
     inventory = events.operator.file.read_text()
     events.operator.file.write_text(inventory.replace("client: %d" % events.n1.ports["client"], "client: %d" % free_port()))
-    assert "CUTS OFF kubeadm: none of its endpoints" in events.operator.covey("apply", code=3)
+    plan = events.operator.covey("apply", code=3)
+    assert "CUTS OFF kubeadm: none of its endpoints" in plan and "covey env --application kubeadm -f events.yaml" in plan
     events.operator.file.write_text(inventory)
 
     # The documented rotation of the main cluster's CA.

@@ -121,6 +121,8 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     package static let recover = planRecovery(excluding: [])
     package static let restore = restoreBackup("BACKUP")
     package static let defaultFile = "cluster.yaml"
+    /// The inventory of the operator's command that is running.
+    package static let fileInUse = TaskLocal(wrappedValue: defaultFile)
 
     /// Whether it repairs a host. Such causes are removed before a command is tried again.
     package var isOnHost: Bool {
@@ -132,8 +134,8 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         }
     }
 
-    /// The command line, for a message that does not know the path of the inventory.
-    package var description: String { command(file: Self.defaultFile) }
+    /// The command line, for the inventory in use.
+    package var description: String { command(file: Self.fileInUse.get()) }
 
     /// The command line. It names the inventory unless that is the default, so that it cannot be run against another cluster by mistake.
     package func command(file: String) -> String {

@@ -106,7 +106,8 @@ extension ClusterCommand {
         if let previous = kit.previousPath { TerminalOutput.error("The previous kit is now \(previous).\n") }
         TerminalOutput.error(
             "Exported the recovery kit of \(inventory.name), encrypted to \(kit.recipients.map(\.description).joined(separator: ", ")).\n"
-                + "Keep it off this machine. To use it: \(Remedy.importRecoveryKit(path: kit.path, identity: "KEY"))\n")
+                + "Keep it off this machine. To use it: "
+                + Remedy.importRecoveryKit(path: kit.path, identity: "KEY").command(file: Remedy.defaultFile) + "\n")
     }
 
     private static func recordKit(_ session: OperatorSession, keys: [String] = []) async throws(OperationError) -> Int32 {

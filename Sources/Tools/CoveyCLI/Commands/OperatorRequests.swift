@@ -75,7 +75,7 @@ extension ClusterCommand {
         TerminalOutput.document(request.json)
         TerminalOutput.error(
             "Send this to the person who has the CAs of \(inventory.name). They run: "
-                + "\(Remedy.grantOperator(request: "FILE")) > \(name).grant\n"
+                + "\(Remedy.grantOperator(request: "FILE").command(file: Remedy.defaultFile)) > \(name).grant\n"
         )
         TerminalOutput.error(
             "Give them the fingerprint \(request.fingerprint) over a separate channel, then run here: \(Remedy.acceptGrant(nil)) "

@@ -95,7 +95,7 @@ private struct Departure {
         let grants =
             "New grants for \(others.sorted().joined(separator: ", ")), with --full if they had it. "
             + (others.contains(OperatorCertificateGrant.root) ? "The first operator, root, needs another name. " : "")
-            + "Each begins with: \(Remedy.requestGrant(name: "NAME"))"
+            + "Each begins with: \(Remedy.requestGrant(name: "NAME").command(file: Remedy.defaultFile))"
         show(unfinished + (others.isEmpty ? [] : [grants]), hadCAs: true)
         return unfinished.isEmpty ? 0 : CommandFailure.exitCode(.stopped)
     }

@@ -35,7 +35,6 @@ private struct RecoverPlanCommand {
     let command: ClusterCommand
     let session: OperatorSession
     private var cluster: String { session.inventory.name }
-    private var fileArgument: String { "-f \(session.coordinator.file)" }
 
     private var planner: RecoveryPlanner { RecoveryPlanner(session.coordinator) }
 
@@ -123,8 +122,7 @@ private struct RecoverPlanCommand {
                 .refused,
                 text: "the reachable hosts have missed a restore or a recovery at \(newest.started), so their data is outdated.\n"
                     + "Bring back a host of timeline \(newest.timeline.short), or continue from its backups: "
-                    + "\(Remedy.restoreBackup("latest")) "
-                    + "\(fileArgument)\(backupArguments)\nTo lose everything since then instead, add: --ignore-backups")
+                    + "\(Remedy.restoreBackup("latest"))\(backupArguments)\nTo lose everything since then instead, add: --ignore-backups")
         }
         TerminalOutput.data(survey.text(current: current, chosen: backup ?? member))
         var plan = try planner.plan(assessment, view)
@@ -141,7 +139,7 @@ private struct RecoverPlanCommand {
         if let chosen = backup ?? member, let better = others.best(aheadOf: chosen), let lead = better.lead(over: chosen) {
             var text = "CERTAIN DATA LOSS: \(lead), which the \(better.name) has."
             if case .quarantine(let host, let entry) = better.kind {
-                text += " To lose less, run this INSTEAD of the plan: \(Remedy.restoreQuarantine(host: host, entry: entry)) \(fileArgument)"
+                text += " To lose less, run this INSTEAD of the plan: \(Remedy.restoreQuarantine(host: host, entry: entry))"
             }
             plan.losses.insert(text, at: 0)
         }
@@ -200,14 +198,14 @@ private struct RecoverPlanCommand {
             TerminalOutput.data(
                 """
                 NOTHING IS LOST if \(which) \(count == 1 ? "comes" : "come") back. \(what), and wait:\(mounts.joined())
-                    \(Remedy.planRecovery(excluding: [], waits: true)) \(fileArgument)
+                    \(Remedy.planRecovery(excluding: [], waits: true))
                 Only if that is impossible:
 
                 """)
         }
         TerminalOutput.data(
             "\(cluster) can be recovered from \(plan.source).\n" + plan.losses.map { "  - \($0)\n" }.joined()
-                + "Nothing was changed. To execute the plan: \(Remedy.applyRecovery(plan: path)) \(fileArgument)"
+                + "Nothing was changed. To execute the plan: \(Remedy.applyRecovery(plan: path))"
                 + (plan.backup == nil ? "" : backupArguments) + "\n"
         )
         return 0

@@ -208,7 +208,8 @@ struct ClusterReclaim: Sendable {
         if isAfterRollback { steps.append("\(Remedy.apply.command(file: command.file.path))   (repeats the revocations)") }
         steps.append(Remedy.exportRecoveryKit.command(file: command.file.path))
         TerminalOutput.error(
-            "This machine now manages \(inventory.name). Other operators need new grants (\(Remedy.requestGrant(name: nil))). Next:\n"
+            "This machine now manages \(inventory.name). Other operators need new grants "
+                + "(\(Remedy.requestGrant(name: nil).command(file: Remedy.defaultFile))). Next:\n"
                 + steps.map { "  \($0)\n" }.joined())
     }
 }

@@ -13,7 +13,8 @@ struct OutdatedKitCheck {
     let record: ClusterRecord
 
     static let advice =
-        "this machine's CAs seem outdated. In an empty directory, import a newer recovery kit: \(Remedy.importRecoveryKit())"
+        "this machine's CAs seem outdated. In an empty directory, import a newer recovery kit: "
+        + Remedy.importRecoveryKit().command(file: Remedy.defaultFile)
     /// The user's edits of a file with this name are deliberate.
     private static let suffix = "-latest.yaml"
     /// Older values of these would delete backups, or give somebody access. The plan lists the other differences.

@@ -126,7 +126,7 @@ extension Subcommand {
             do throws(OperationError) {
                 let words = takesInventory ? [] : typed.arguments
                 let command = try ClusterCommand(name: typed.name, words: words, values: typed.values, file: file)
-                let code = act(command)
+                let code = Remedy.fileInUse.withValue(command.file.path) { act(command) }
                 let isCompleted = !TerminalOutput.hasReportedProblem && !command.isDryRun
                 // A pipeline's identity is prepared in a directory of its own, which must not replace the operator's.
                 let isForOthers = typed.name == "operator accept" && typed.values.isSet("state-dir")

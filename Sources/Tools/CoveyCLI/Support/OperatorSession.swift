@@ -1,5 +1,6 @@
 // An operator's connections to one cluster, for the duration of a command.
 
+import Advice
 import CLI
 import IO
 import Inventory
@@ -132,6 +133,10 @@ struct OperatorSession: Sendable {
 extension ClusterCommand {
     /// Opens a session, and runs the event loop until `act` returns an exit code.
     func run(_ act: @escaping Subcommand.ClusterHandler) -> Int32 {
+        Remedy.fileInUse.withValue(file.path) { runSession(act) }
+    }
+
+    private func runSession(_ act: @escaping Subcommand.ClusterHandler) -> Int32 {
         SSHRouter.shared.prepare()
         do {
             let (loop, interruption, log) = (try EventLoop(), InterruptHandler(), ProgressLog(inventory))
