@@ -520,6 +520,24 @@ def test_draining_the_only_endpoint_is_announced(env, directory):
     cluster.operator.covey("host", "drain", "n2")
 
 
+@long
+def test_a_client_with_a_certificate_of_the_users_making_is_named_even_as_root(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, app = cluster.operator, Client(env.covey, cluster.directory / "app")
+    own = cluster.n1.intermediate("client").issue(app.directory / "own", "/CN=root")
+    variables = operator.client_variables()
+    app.settings = {"ETCDCTL_ENDPOINTS": variables["ETCDCTL_ENDPOINTS"], "ETCDCTL_CACERT": operator.directory / variables["ETCDCTL_CACERT"],
+                    "ETCDCTL_CERT": own.certificate, "ETCDCTL_KEY": own.key}
+
+    def plan():
+        return operator.covey("member", "replace", "n1", "n2", "--dry-run")
+
+    assert "CUTS OFF" not in plan()
+    with app.channel() as channel:
+        responses = watch(env, channel, b"a")
+        assert "CUTS OFF root at" in plan() and responses.is_active()
+
+
 def test_an_expiry_is_announced(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     operator = cluster.operator

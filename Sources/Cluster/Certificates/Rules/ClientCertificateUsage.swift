@@ -20,7 +20,10 @@ package struct ClientCertificateUsage: Sendable, Equatable {
         /// These are a connector's own connections, and not its application's.
         package var isProbe = false
 
-        fileprivate var isOfHost: Bool { subject.split(separator: ",").contains { $0.hasPrefix("OU=host:") } }
+        fileprivate var isOfHost: Bool { hasUnit("host:") }
+        fileprivate var isOfOperator: Bool { hasUnit("cluster:") && DistinguishedName.common(subject) == "root" }
+
+        private func hasUnit(_ prefix: String) -> Bool { subject.split(separator: ",").contains { $0.hasPrefix("OU=" + prefix) } }
     }
 
     /// The member's current time, and the time since which it has recorded all clients, in seconds since 1970.
@@ -51,11 +54,11 @@ package struct ClientCertificateUsage: Sendable, Equatable {
         }
     }
 
-    /// The most recent use of each certificate that is not a host's; nil if the member does not report serial numbers.
+    /// The most recent use of each certificate that is not a host's or root's; nil if the member does not report serial numbers.
     package var summary: AgentPB.SeenClients? {
         guard !clients.contains(where: \.serial.isEmpty) else { return nil }
         var uses: Set<String> = []
-        let latest = clients.filter { !$0.isOfHost }.sorted { age($0) < age($1) }.filter {
+        let latest = clients.filter { !$0.isOfHost && !$0.isOfOperator }.sorted { age($0) < age($1) }.filter {
             uses.insert("\($0.serial) \($0.isProbe)").inserted
         }
         let entries = latest.prefix(AgentPB.SeenClients.entriesMax).map { client in

@@ -59,10 +59,11 @@ package struct Applications {
 
     private var seen: [AgentPB.SeenClient] { reports.sorted { $0.key < $1.key }.flatMap(\.value.entries) }
 
-    /// Those of the last day that the record does not know. Operators are left out.
+    /// Those of the last day that the record does not know. With external certificates, root may be an agent or an operator.
     private var unlisted: [AgentPB.SeenClient] {
         let known = Set((record.issued + record.revoked).map(\.serial))
-        return seen.filter { $0.age < Self.day && $0.name != "root" && !known.contains($0.serial) }
+        let isExternal = inventory.clientCA.externalDirectory != nil
+        return seen.filter { $0.age < Self.day && !(isExternal && $0.name == "root") && !known.contains($0.serial) }
     }
 
     /// The newest credential of each application that the inventory does not list, and whose user therefore is only in the store.
