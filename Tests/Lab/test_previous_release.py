@@ -26,6 +26,7 @@ def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, pack
     fleet, started_at = testbed.cluster, time.monotonic()
     old, new = commit_of(fleet.binary), commit_of(options.covey)
     assert old != new and running_commits(fleet) == {old}
+    fleet.operate("certs", "issue", "shop", f"--output-dir={fleet.directory}/shop")
 
     # The new commands work with old agents, and with a mix of both.
     fleet.package, fleet.binary = package, Path(options.covey).resolve()
@@ -44,6 +45,11 @@ def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, pack
     fleet.operate("release", "finalize")
 
     leaving, joining = fleet.followers()[0], fleet.spare
-    fleet.operate("member", "replace", leaving.name, joining.name, "--yes")
+    replacement = ("member", "replace", leaving.name, joining.name)
+    # Release 0.1.0 did not record the endpoints that came with a certificate.
+    for command in (replacement, ("host", "drain", leaving.name)):
+        assert "CUTS OFF shop" in fleet.operate(*command, status=3)
+    fleet.operate("env", "--application", "shop")
+    assert "shop keeps 2 of its 3 endpoints" in fleet.operate(*replacement, "--yes")
     fleet.set_members(*fleet.others(leaving), joining)
     print(f"{old} to {new}; {longest_gap_summary(testbed, started_at)}")

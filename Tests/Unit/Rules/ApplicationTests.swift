@@ -91,6 +91,7 @@ import Testing
         let known = try applications(credential(knowing: []))
         #expect(known.symptoms.map(\.level) == [.healthy])
         #expect(try known.losses(under: Fixture.document([1, 2, 4]).inventory).map(\.key) == ["cut off app"])
+        #expect(known.losses(without: "kv2", "while it is drained").map(\.key) == ["cut off app"])
     }
 
     @Test func `a later certificate does not hide the endpoints of an earlier one`() throws {
@@ -142,7 +143,7 @@ import Testing
         #expect(try applications(both[1], both[0]).symptoms.map(\.remedies) == [[.apply]])
     }
 
-    @Test(arguments: [([3, 5, 6], false), ([2, 3, 6], true)])
+    @Test(arguments: [([3, 5, 6], false), ([2, 3, 6], true), ([], false)])
     func `self-healing keeps an application's last endpoint`(endpoints: [Int], isReplaced: Bool) throws {
         let document = try Fixture.document(spec: "policy: {autoReplace: on, replaceAfter: 60s}")
         var view = try Fixture.view(

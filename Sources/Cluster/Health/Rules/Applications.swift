@@ -169,11 +169,12 @@ package struct Applications {
         return "\n    If it now uses only its connectors, revoke its copied certificates: \(Remedy.revokeCertificate(application: name))"
     }
 
-    /// The applications that know `host`, but no other voter except those that are `missing`.
+    /// The applications that know `host`, but no other voter except those that are `missing`. Unrecorded endpoints may be any.
     package func dependingOn(_ host: String, missing: [String]) -> [String] {
         let others = inventory.voters.filter { !missing.contains($0.name) && $0.name != host }.map(\.clientURL)
         let own = inventory.hosts.first { $0.name == host }?.clientURL ?? ""
         return endpoints(among: others) { $0.contains(own) && !$0.contains(where: others.contains) }.map(\.application)
+            + withUnknownEndpoints
     }
 
     // MARK: Losses
@@ -193,7 +194,14 @@ package struct Applications {
     /// What applications lose while a voter does not serve. `period` says for how long.
     package func losses(without host: String, _ period: String) -> [Loss] {
         let names = dependingOn(host, missing: record.drained) + connectors(reachingOnly: [host])
-        return names.map { .application($0, "\(host) is its only endpoint, and does not serve \(period)") }
+        return Self.losses(
+            names.map { name in
+                guard withUnknownEndpoints.contains(name) else {
+                    return (name, "\(host) is its only endpoint, and does not serve \(period)")
+                }
+                let advice = "Compare its configuration with: \(Remedy.printEndpoints(application: name))"
+                return (name, "if \(host) is its only endpoint, which does not serve \(period). Its endpoints were not recorded. \(advice)")
+            })
     }
 
     private typealias Reasons = [(name: String, text: String)]
@@ -545,9 +553,10 @@ package struct Applications {
 
     private var unknownEndpoints: [Symptom] {
         withUnknownEndpoints.map { name in
-            let text = "the endpoints of \(name) were not recorded. Compare its configuration with the present ones, or revoke it"
+            let effect = inventory.maintenance.replacesMembers ? ", so no dead member is replaced" : ""
+            let text = "the endpoints of \(name) were not recorded\(effect). Compare its configuration with the present ones, or revoke it"
             let remedies: [Remedy] = [.printEndpoints(application: name), .revokeCertificate(application: name)]
-            return Symptom(.applicationEndpoints, record.removedMembers.isEmpty ? .healthy : .degraded, text, remedies)
+            return Symptom(.applicationEndpoints, record.removedMembers.isEmpty && effect.isEmpty ? .healthy : .degraded, text, remedies)
         }
     }
 
