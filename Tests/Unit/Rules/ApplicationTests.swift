@@ -126,6 +126,14 @@ import Testing
         #expect(try applications(seen: [connection]).symptoms.map(\.code) == [.applicationExpiry])
     }
 
+    @Test func `a short certificate whose start was not recorded is judged by the one that a member has seen`() throws {
+        var short = credential(daysLeft: 6)
+        short.notBefore = 0
+        let use = AgentPB.SeenClient(serial: "1", name: "app", notBefore: Fixture.now - Self.day, notAfter: short.notAfter)
+        #expect(try applications(short).symptoms.map(\.code) == [.applicationExpiry])
+        #expect(try applications(short, seen: [use]).symptoms.isEmpty)
+    }
+
     @Test func `a connector that keeps an expiring certificate is reported, although its application is idle`() throws {
         let both = [credential(knowing: [], daysLeft: 1), credential(serial: "2", knowing: [])].map {
             var credential = $0

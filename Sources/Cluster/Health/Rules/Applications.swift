@@ -423,7 +423,9 @@ package struct Applications {
 
     private var expiringCredentials: [Symptom] {
         newest.compactMap { credential in
-            guard let name = credential.application, let state = expiry(credential.notBefore, credential.notAfter) else { return nil }
+            // Release 0.1.0 did not record when a certificate begins.
+            let start = credential.notBefore > 0 ? credential.notBefore : seen.first { $0.serial == credential.serial }?.notBefore ?? 0
+            guard let name = credential.application, let state = expiry(start, credential.notAfter) else { return nil }
             let text = "the certificate of \(holder(of: credential)) \(state)"
             guard credential.connector.isEmpty else {
                 return Symptom(.applicationExpiry, .degraded, "\(text). Only an operator with the CA keys can renew it", [.apply])
