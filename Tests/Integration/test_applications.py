@@ -365,6 +365,18 @@ def test_a_throttled_application_keeps_its_connections(env, directory):
             until(is_written, "the write stays refused")
         assert refusals and all("too many requests" in text for text in refusals) and responses.is_active()
 
+    # A probe that was throttled instead would take a member without a leader for one that serves.
+    cluster.n2.kill()
+    cluster.n3.kill()
+    with app.channel(f"{cluster.n1.address}:{cluster.n1.ports['client']}") as channel:
+        def refusal():
+            request, _ = env.methods["/etcdserverpb.KV/Range"]
+            read = request(key=b"/app/large", serializable=True).SerializeToString()
+            return channel.unary_unary("/etcdserverpb.KV/Range").future(read, metadata=[("hasleader", "true")], timeout=20).details()
+
+        until(lambda: refusal() == "etcdserver: no leader", "the member keeps its leader")
+        assert {refusal() for _ in range(100)} == {"etcdserver: no leader"}
+
 
 def test_a_clock_that_is_ahead_issues_no_certificate(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
