@@ -133,7 +133,9 @@ def test_nothing_is_issued_with_a_clock_that_is_ahead(env, directory):
     cluster.n3.kill()
     operator.wait_for_status("NO-QUORUM")
     operator.variables["LD_PRELOAD"] = str(clock_library(cluster.directory, 900))
-    operator.follow(re.search(r"covey recover apply .*", operator.covey("recover", "plan").output)[0])
+    plan = operator.covey("recover", "plan").output
+    assert "DELETED: all leased keys" in plan
+    operator.follow(re.search(r"covey recover apply .*", plan)[0])
     operator.expect_keys()
 
 

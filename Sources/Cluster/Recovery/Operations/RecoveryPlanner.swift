@@ -170,10 +170,18 @@ package struct RecoveryPlanner: Sendable {
         var spec = try coordinator.newTimeline(on: plan.best.name, view, bump: plan.bump)
         if let state = assessment.ranked.first(where: { $0.name == plan.best.name })?.offlineState {
             (spec.parent, spec.branchRevision) = (state.cluster.rawValue, state.revision ?? 0)
-            let isComplete = DataLossEstimate(of: state, among: assessment.ranked.compactMap(\.offlineState)).isComplete
-            spec.dropsLeases = !isComplete || view.dataOwner(on: plan.best.name) == .formerMember
         }
+        spec.dropsLeases = mayLoseWrites(plan, assessment, view)
         return DisasterRecovery(spec)
+    }
+
+    /// Without a lost write, every lock still has its latest holder.
+    package func mayLoseWrites(_ plan: RecoveryPlan, _ assessment: RecoveryAssessment, _ view: ClusterView) -> Bool {
+        guard plan.backup == nil, let state = assessment.ranked.first(where: { $0.name == plan.best.name })?.offlineState else {
+            return true
+        }
+        let isComplete = DataLossEstimate(of: state, among: assessment.ranked.compactMap(\.offlineState)).isComplete
+        return !isComplete || view.dataOwner(on: plan.best.name) == .formerMember
     }
 
     @discardableResult

@@ -43,7 +43,6 @@ extension Subcommand {
         guard let backup = plan.backup else {
             var recovery = try await planner.recovery(plan, view)
             recovery.storedRecord = await StoredRecordFinder.record(missedBy: view, command)?.newest
-            // Without a lost write, every lock still has its latest holder.
             let leases =
                 recovery.dropsLeases
                 ? session.restoreNotice(leasedKeys: nil, areDropped: !command.flag("keep-leases"), view) : ""

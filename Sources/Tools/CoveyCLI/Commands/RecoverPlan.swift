@@ -101,9 +101,10 @@ private struct RecoverPlanCommand {
         }
         if let loss = planner.lossOfUnfinishedRecovery(view) { plan.losses.insert(loss, at: 0) }
         plan.excluded = command.values.list("exclude")
-        guard case .lacks(let count, let names) = assessment.verdict else { return try show(plan, waitingFor: [], 0, view) }
+        let locks = planner.mayLoseWrites(plan, assessment, view) ? session.restoreNotice(leasedKeys: nil, areDropped: true, view) : ""
+        guard case .lacks(let count, let names) = assessment.verdict else { return try show(plan, locks, waitingFor: [], 0, view) }
         let awaited = names.filter { !plan.excluded.contains($0) && view.record?.evicted.contains($0) != true }
-        return try show(plan, waitingFor: awaited.count < count ? [] : awaited, count, view)
+        return try show(plan, locks, waitingFor: awaited.count < count ? [] : awaited, count, view)
     }
 
     private func leastLoss(_ survey: RecoverySurvey, _ assessment: RecoveryAssessment, _ view: ClusterView) throws(OperationError)
@@ -178,7 +179,9 @@ private struct RecoverPlanCommand {
         return given.joined() + (command.inventory.backup?.recipients.isEmpty == true ? "" : " --identity KEY-FILE")
     }
 
-    private func show(_ plan: RecoveryPlan, waitingFor names: [String], _ count: Int, _ view: ClusterView) throws(OperationError) -> Int32 {
+    private func show(_ plan: RecoveryPlan, _ locks: String, waitingFor names: [String], _ count: Int, _ view: ClusterView)
+        throws(OperationError) -> Int32
+    {
         let path = command.values.text("plan").isEmpty ? "recovery-\(cluster).json" : command.values.text("plan")
         do throws(SystemError) { try FileSystem.write(Array(PrettyJSON.text(plan.json).utf8), to: path, mode: 0o600) } catch {
             throw OperationError(text: "\(error)")
@@ -204,7 +207,7 @@ private struct RecoverPlanCommand {
                 """)
         }
         TerminalOutput.data(
-            "\(cluster) can be recovered from \(plan.source).\n" + plan.losses.map { "  - \($0)\n" }.joined()
+            "\(cluster) can be recovered from \(plan.source).\n" + plan.losses.map { "  - \($0)\n" }.joined() + locks
                 + "Nothing was changed. To execute the plan: \(Remedy.applyRecovery(plan: path))"
                 + (plan.backup == nil ? "" : backupArguments) + "\n"
         )
