@@ -5,6 +5,7 @@ import json
 import os
 import pty
 import re
+import shutil
 import signal
 import struct
 import subprocess
@@ -94,6 +95,9 @@ def test_contexts_terminals_and_client_certificates(env, directory):
     assert "commands still use cluster.yaml" in operator.covey("context", "use", second["name"])
     assert not has_keys(elsewhere) and has_keys(operator)
     assert elsewhere.status()["voters"] == 1 and "Nothing to do" in elsewhere.covey("apply", "-f", operator.file)
+    shutil.copytree(operator.state, operator.directory / "copy", symlinks=True)
+    operator.covey("apply", "--state-dir=copy")
+    assert "copy" not in elsewhere.covey("context", "ls", "-o", "json").stdout
     assert "there is no context typo" in elsewhere.covey("status", "--context", "typo", code=2)
     elsewhere.covey("status", "--context", "main", "-f", staging.operator.file, code=2)
     elsewhere.covey("context", "rm", second["name"])

@@ -60,8 +60,9 @@ package struct Contexts: Sendable {
     }
 
     /// Returns the name of the cluster's context, and creates one if there is none. Only the very first becomes the current one.
+    /// With `isTemporary`, an existing context keeps its state directory, unless that is gone.
     @discardableResult
-    package func register(_ file: InventoryFile, stateDirectory: String) throws -> String {
+    package func register(_ file: InventoryFile, stateDirectory: String, isTemporary: Bool) throws -> String {
         let (inventory, state, known) = (StateDirectory.absolute(file.path), StateDirectory.absolute(stateDirectory), try all())
         let live = known.filter { FileSystem.mayExist($0.inventory) }
         // A copy of the file, or an older one, gets no context of its own.
@@ -70,7 +71,9 @@ package struct Contexts: Sendable {
                 || context.stateDirectory == state
                     && bestEffort { try InventoryFile.read(context.inventory) }?.inventory.uid == file.inventory.uid
         }
-        if let existing, existing.stateDirectory == state { return existing.name }
+        if let existing, existing.stateDirectory == state || isTemporary && FileSystem.mayExist(existing.stateDirectory) {
+            return existing.name
+        }
         let isTaken = live.contains { $0.name == file.inventory.name }
         let name =
             existing?.name

@@ -76,7 +76,10 @@ extension ClusterCommand {
     /// Returns the name of the cluster's context. A failure is only reported, because the cluster works without one.
     @discardableResult
     func registerContext() -> String? {
-        do { return try Contexts()?.register(try reloaded().file, stateDirectory: values.text("state-dir")) } catch {
+        do {
+            // A pipeline applies with a directory of its own.
+            return try Contexts()?.register(try reloaded().file, stateDirectory: values.text("state-dir"), isTemporary: name == "apply")
+        } catch {
             TerminalOutput.error("! no context was created for \(file.path): \(OperationError(error).text)\n")
             return nil
         }
