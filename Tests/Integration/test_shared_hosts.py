@@ -25,6 +25,9 @@ def test_clusters_on_one_host_are_independent(env, directory):
     events.operator.edit(taken, own)
     events.operator.covey("apply")
     assert events.operator.ctl("get", "--prefix", "data/").stdout == ""
+    for file in ("cluster.yaml", "events.yaml"):
+        keys = main.operator.covey("ctl", "get", "--prefix", "data/", "--inventory", file).stdout
+        assert bool(keys) == (file == "cluster.yaml")
 
     refused = main.operator.covey("kubeadm", "--events=events.yaml", "--skip-check", code=1)
     assert "events does not trust" in refused and not refused.stdout and not (main.operator.directory / "kubeadm-etcd").exists()

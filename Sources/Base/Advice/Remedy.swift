@@ -143,6 +143,9 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
             (["covey"] + words.compactMap(\.self) + (file == Self.defaultFile ? [] : ["-f", file])).joined(separator: " ")
         }
 
+        // In etcdctl, -f has other meanings.
+        func ctl(_ words: String) -> String { "covey ctl \(words)" + (file == Self.defaultFile ? "" : " --inventory \(file)") }
+
         switch self {
         case .apply: return covey("apply")
         case .savePlan: return covey("apply --save-plan FILE")
@@ -198,8 +201,9 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case .writeInventory: return "covey init ADDRESS... > \(Self.defaultFile)"
         case .useContext(let name): return "covey context use \(name)"
         case .removeContext(let name): return "covey context rm \(name)"
+        case .show(.diskUsage): return ctl(Report.diskUsage.words)
         case .show(let report): return report.takesFile ? covey(report.words) : "covey \(report.words)"
-        case .client(let command): return "covey ctl \(command.words)"
+        case .client(let command): return ctl(command.words)
         case .offline(.verify, let directory): return "covey util verify \(directory)"
         case .offline(.acceptDamage, let directory): return "covey util accept-damage \(directory)"
         case .offline(.importIntoNewDirectory, let directory): return "covey util import \(directory) --data-dir NEW"
@@ -219,7 +223,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
 extension Remedy.Report {
     fileprivate var takesFile: Bool {
         switch self {
-        case .diskUsage, .schema, .contexts, .inventoryProblems, .clientEnvironment: false
+        case .schema, .contexts, .inventoryProblems, .clientEnvironment: false
         default: true
         }
     }
@@ -231,7 +235,7 @@ extension Remedy.Report {
         case .statusPage: "ui"
         case .preflight: "host preflight"
         case .connections: "certs verify"
-        case .diskUsage: "ctl du"
+        case .diskUsage: "du"
         case .schema: "inventory schema"
         case .contexts: "context ls"
         case .operators: "operator ls"

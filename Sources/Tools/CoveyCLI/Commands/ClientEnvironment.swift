@@ -48,8 +48,8 @@ package struct ClientEnvironment {
 
     // MARK: covey ctl
 
-    /// Points `covey ctl` at the cluster that every other command would use, and returns its arguments without `--context`. Endpoints that
-    /// the user gives are kept, and get the cluster's certificates only if they are its members'. `--context` overrides the variables.
+    /// Points `covey ctl` at the cluster that every other command would use, and returns its other arguments. Endpoints that the user gives
+    /// are kept, and get the cluster's certificates only if they are its members'. `--context` and `--inventory` override the variables.
     package static func configureCtl(_ arguments: [String]) throws -> [String] {
         var words = arguments
         func value(of flag: String, removing: Bool = false) -> String? {
@@ -61,13 +61,15 @@ package struct ClientEnvironment {
             return isSeparate ? words.dropFirst(index + 1).first ?? "" : String(words[index].dropFirst(flag.count + 1))
         }
         let context = value(of: "--context", removing: true)
+        let inventory = value(of: "--inventory", removing: true)
+        let isNamed = context != nil || inventory != nil
         let isOffline = ["help", "version", "completion", nil].contains(words.first) || ["--help", "-h"].contains { value(of: $0) != nil }
         let usesDiscovery = value(of: "--discovery-srv") ?? value(of: "-d") ?? ProcessEnvironment["ETCDCTL_DISCOVERY_SRV"] != nil
         guard !isOffline, !usesDiscovery else { return words }
-        if context != nil { for name in ["ENDPOINTS", "CACERT", "CERT", "KEY"] { unsafe unsetenv("ETCDCTL_" + name) } }
+        if isNamed { for name in ["ENDPOINTS", "CACERT", "CERT", "KEY"] { unsafe unsetenv("ETCDCTL_" + name) } }
         let given = value(of: "--endpoints") ?? ProcessEnvironment["ETCDCTL_ENDPOINTS"]
         func find() throws -> ClientEnvironment? {
-            guard let location = try ClusterLocation.find(context: context) else { return nil }
+            guard let location = try ClusterLocation.find(inventory: inventory, context: context) else { return nil }
             try location.checkIsNotOfRehearsal()
             let file = try InventoryFile.read(location.inventory)
             let base = ProcessEnvironment["COVEY_STATE_DIR"] ?? location.stateDirectory ?? CommonOptions.stateDirectory
@@ -83,7 +85,7 @@ package struct ClientEnvironment {
             }
             return words
         }
-        if context == nil, value(of: "--endpoints") == nil, let name = ProcessEnvironment["COVEY_CONTEXT"], let found = try find(),
+        if !isNamed, value(of: "--endpoints") == nil, let name = ProcessEnvironment["COVEY_CONTEXT"], let found = try find(),
             !found.includes(given)
         {
             throw OperationError(
@@ -91,9 +93,9 @@ package struct ClientEnvironment {
                 text: "COVEY_CONTEXT selects \(name), but ETCDCTL_ENDPOINTS names other servers. Unset one, or add --context \(name)")
         }
         // These endpoints may have nothing to do with the cluster, so its problems matter only if it was named.
-        if let found = context == nil || hasTLS ? bestEffort(find) ?? nil : try find(), found.includes(given) {
+        if let found = !isNamed || hasTLS ? bestEffort(find) ?? nil : try find(), found.includes(given) {
             for (key, text) in found.certificates where !hasTLS { unsafe setenv(key, text, 0) }
-        } else if context != nil || !addRoutes(to: given) {
+        } else if isNamed || !addRoutes(to: given) {
             return words
         }
         SSHRouter.shared.prepare(endpoints: given.split(separator: ","))

@@ -133,10 +133,6 @@ struct OperatorSession: Sendable {
 extension ClusterCommand {
     /// Opens a session, and runs the event loop until `act` returns an exit code.
     func run(_ act: @escaping Subcommand.ClusterHandler) -> Int32 {
-        Remedy.fileInUse.withValue(file.path) { runSession(act) }
-    }
-
-    private func runSession(_ act: @escaping Subcommand.ClusterHandler) -> Int32 {
         SSHRouter.shared.prepare()
         do {
             let (loop, interruption, log) = (try EventLoop(), InterruptHandler(), ProgressLog(inventory))
@@ -147,8 +143,9 @@ extension ClusterCommand {
             let waits = Task { await session.transport.pendingRequests.reportPeriodically(log) }
             let (result, mailbox) = (Outcome(loop), loop.mailbox)
             Task {
-                let code: Int32
-                do throws(OperationError) { code = try await act(self, session) } catch { code = report(error) }
+                let code = await Remedy.fileInUse.withValue(file.path) {
+                    do throws(OperationError) { return try await act(self, session) } catch { return report(error) }
+                }
                 mailbox.post {
                     result.code = code
                     result.loop.stop()
