@@ -100,8 +100,9 @@ import Testing
         #expect(try known.losses(under: Fixture.document([2, 3, 4]).inventory).map(\.key) == ["cut off app"])
     }
 
-    @Test func `an unknown client is named, whichever member it is connected to`() throws {
-        let known = try applications(seen: [.init(serial: "9", name: "vault", address: "10.0.1.1")])
+    @Test func `an unknown client is named, whichever member it has used`() throws {
+        let known = try applications(seen: [.init(serial: "9", name: "vault", address: "10.0.1.1", age: 3_000)])
+        #expect(["kv1", "kv2"].map { known.losses(without: $0, "now").map(\.key) } == [["cut off vault at 10.0.1.1"], []])
         #expect(try known.losses(under: Fixture.document([2, 3, 4]).inventory).map(\.key) == ["cut off vault at 10.0.1.1"])
         #expect(try known.losses(under: Fixture.document([1, 3, 4]).inventory).map(\.key) == ["cut off vault at 10.0.1.1"])
         #expect(try known.losses(under: Fixture.document([1, 2, 3, 4, 5]).inventory).isEmpty)

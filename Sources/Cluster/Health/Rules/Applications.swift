@@ -193,15 +193,14 @@ package struct Applications {
 
     /// What applications lose while a voter does not serve. `period` says for how long.
     package func losses(without host: String, _ period: String) -> [Loss] {
-        let names = dependingOn(host, missing: record.drained) + connectors(reachingOnly: [host])
-        return Self.losses(
-            names.map { name in
-                guard withUnknownEndpoints.contains(name) else {
-                    return (name, "\(host) is its only endpoint, and does not serve \(period)")
-                }
-                let advice = "Compare its configuration with: \(Remedy.printEndpoints(application: name))"
-                return (name, "if \(host) is its only endpoint, which does not serve \(period). Its endpoints were not recorded. \(advice)")
-            })
+        let known = (dependingOn(host, missing: record.drained) + connectors(reachingOnly: [host])).map { name in
+            guard withUnknownEndpoints.contains(name) else { return (name, "\(host) is its only endpoint, and does not serve \(period)") }
+            let advice = "Compare its configuration with: \(Remedy.printEndpoints(application: name))"
+            return (name, "if \(host) is its only endpoint, which does not serve \(period). Its endpoints were not recorded. \(advice)")
+        }
+        let elsewhere = Set(reports.filter { $0.key != host }.flatMap(\.value.entries).filter { $0.age < Self.day }.map(\.serial))
+        let text = "if \(host) is its only endpoint, which does not serve \(period). No other member has seen it"
+        return Self.losses(known + unlisted.filter { !elsewhere.contains($0.serial) }.map { ($0.label, text) })
     }
 
     private typealias Reasons = [(name: String, text: String)]
@@ -251,7 +250,7 @@ package struct Applications {
         }
         // A connection to a member that stays proves nothing, because a client like Patroni discovers members and forgets them again.
         let text = "unless its configuration has a member that stays. Check that it has these endpoints: \(after.joined(separator: ","))"
-        found += unlisted.filter { $0.age == 0 }.map { ($0.label, text) }
+        found += unlisted.map { ($0.label, text) }
         return found
     }
 
