@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import dataclasses
 import json
 import os
 import pathlib
@@ -446,6 +447,43 @@ def test_a_connector_of_another_cluster_is_not_admitted_and_ignores_its_bulletin
     assert app.entry == entry
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{other.n1.address}:{AGENT_METRICS_PORT}/connector/0") as page:
         assert not message("ConnectorBulletin").FromString(page.read()).certificate
+
+
+def test_a_connector_avoids_another_cluster_at_the_address_of_a_former_member(env, directory):
+    tls = "{clientCA: {mode: files, certificate: %s, key: {file: %s}}}" % dataclasses.astuple(create_ca(f"{directory}/company"))
+    cluster = Deployment(env, f"{directory}/production", voters=1, tls=tls).bootstrap()
+    app = Connected(cluster, "app")
+    admit(cluster, app)
+    app.ctl("put", "where", "production")
+    app.process.kill()
+    cluster.operator.covey("member", "replace", "n1", "n2", "--yes")
+    cluster.n1.kill()
+
+    other = Deployment(env, f"{directory}/staging", voters=1, tls=tls)
+    entry = other.n1.inventory_entry
+    other.n1.address = cluster.n1.address
+    other.n1.ports = cluster.n1.ports
+    other.operator.edit(entry, other.n1.inventory_entry)
+    other.bootstrap().operator.ctl("put", "where", "staging")
+    app.serve()
+    assert "production" in app.ctl("get", "where").stdout
+    app.wait_for_members(cluster.n2)
+
+
+@long
+def test_a_connector_that_reaches_no_agent_follows_a_restore(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app = Connected(cluster, "app")
+    admit(cluster, app)
+    app.process.kill()
+    path = app.directory / "own/state"
+    state = message("ConnectorState").FromString(path.read_bytes())
+    state.ClearField("agents")
+    path.write_bytes(state.SerializeToString())
+    cluster.operator.ctl("snapshot", "save", "snapshot.db")
+    cluster.operator.covey("restore", "snapshot.db", "--yes")
+    app.serve()
+    app.ctl("put", "a", "1")
 
 
 def test_a_connector_with_a_password_is_not_admitted_under_another_name(env, directory):

@@ -139,6 +139,7 @@ package struct ConnectCommand {
         state.cluster = bulletin.cluster.reported
         state.agents = bulletin.agents
         state.members = bulletin.members
+        state.clusterId = bulletin.clusterId
         return state
     }
 

@@ -3,6 +3,7 @@
 
 import AgentProtocol
 import CLI
+import Crypto
 import IO
 import Inventory
 import Linux
@@ -31,6 +32,10 @@ final class ConnectorDaemon: ProxyRouting {
     private var channels: [String: GRPCChannel] = [:]
     private var lastListed: [String: Duration] = [:]
     private var probing: Set<String> = []
+    /// What the agents say that the cluster's ID is.
+    private var hintedIDs: Set<UInt64> = []
+    /// Connections wait in its backlog until a member has been identified.
+    private var pausedListener: Listener?
     private var lastProbeError = ""
     private var lastFetchError: String?
     private var lastFileError: String?
@@ -47,7 +52,8 @@ final class ConnectorDaemon: ProxyRouting {
         guard let address = SocketAddress.literal(host: "127.0.0.1", port: String(state.port)) else {
             throw OperationError(text: "\(state.port) is no port")
         }
-        let listener = try Listener(address, loop: loop, report: { daemon.dropped($0) }) { daemon.proxy.accepted($0) }
+        let listener = try Listener(address, loop: loop, paused: true, report: { daemon.dropped($0) }) { daemon.proxy.accepted($0) }
+        daemon.pausedListener = listener
         daemon.save()
         daemon.tick()
         daemon.fetch()
@@ -98,18 +104,36 @@ final class ConnectorDaemon: ProxyRouting {
         channels[member] = channel
         let mailbox = loop.mailbox
         let bound = EventLoopBound(self)
-        Task {
-            let result = await ConnectorDaemon.voters(of: channel)
-            mailbox.post { bound.value.probed(member, result) }
+        let known = hintedIDs.union([state.clusterId])
+        let isUnconfirmed = selection.unconfirmed.contains(member)
+        Task { [uid = state.uid, ca = directory.files.ca] in
+            let result = await ConnectorDaemon.members(of: channel)
+            // Clusters may share a CA, and an address may pass from one to another.
+            let isOwn: Bool? =
+                switch result {
+                case .success(let response) where known.contains(response.header?.clusterId ?? 0): true
+                case .success: await ConnectorDaemon.certifiedUID(host, port, trusting: ca) == uid
+                case .failure(.status) where isUnconfirmed: await ConnectorDaemon.certifiedUID(host, port, trusting: ca) == uid
+                case .failure: nil
+                }
+            mailbox.post { bound.value.probed(member, result, isOwn: isOwn) }
         }
     }
 
-    private static func voters(of channel: GRPCChannel) async -> Result<[String], GRPCChannel.Failure> {
+    private static func members(of channel: GRPCChannel) async -> Result<MemberListResponse, GRPCChannel.Failure> {
         do {
-            let response: MemberListResponse = try await channel.call(
-                RPC.Cluster.memberList, MemberListRequest(linearizable: true), until: .after(.seconds(2)), requireLeader: true)
-            return .success(response.members.filter { !$0.isLearner }.compactMap { address(among: $0.clientURLs) })
+            let request = MemberListRequest(linearizable: true)
+            return .success(try await channel.call(RPC.Cluster.memberList, request, until: .after(.seconds(2)), requireLeader: true))
         } catch { return .failure(error) }
+    }
+
+    /// The cluster that a server's certificate names. The original certificate of an adopted member names none.
+    private static func certifiedUID(_ host: String, _ port: Int, trusting ca: String) async -> String? {
+        await runBlocking {
+            let probe = HandshakeProbe(trustedCA: ca, certificate: "", key: "", usesHTTP2: true)
+            // After a failure the server counts as another cluster's, until the next probe.
+            return (try? probe.handshake(host, port, name: "127.0.0.1", confirmed: false))?.clusterUID
+        }
     }
 
     /// An adopted member may also advertise its loopback address.
@@ -118,10 +142,21 @@ final class ConnectorDaemon: ProxyRouting {
         return all.first { HostPort.split($0).map { !AddressText.isLoopback($0.host) } == true } ?? all.first
     }
 
-    private func probed(_ member: String, _ result: Result<[String], GRPCChannel.Failure>) {
+    /// `isOwn` is nil if the probe has not shown whose server it is.
+    private func probed(_ member: String, _ result: Result<MemberListResponse, GRPCChannel.Failure>, isOwn: Bool?) {
         probing.remove(member)
+        let old = state
+        if let isOwn { selection.identified(member, isOwn: isOwn) }
+        if isOwn == true { exchange(&pausedListener, with: nil)?.resume() }
         switch result {
-        case .success(let voters): selection.succeeded(member, voters: Array(voters.prefix(Self.hostsMax)), at: now)
+        case .success(let response) where isOwn == true:
+            let voters = response.members.filter { !$0.isLearner }.compactMap { Self.address(among: $0.clientURLs) }
+            selection.succeeded(member, voters: Array(voters.prefix(Self.hostsMax)), at: now)
+            state.clusterId = response.header?.clusterId ?? 0
+        case .success:
+            selection.failed(member)
+            proxy.disconnect(from: member)
+            lastProbeError = "\(member) belongs to another cluster"
         // The probes share the application's rate limit, and a refusal says nothing about the member.
         case .failure(.status(let status)) where status.message.hasPrefix("covey: too many requests"): break
         case .failure(let error):
@@ -130,10 +165,9 @@ final class ConnectorDaemon: ProxyRouting {
             // A client that has found authentication disabled does not log in again.
             if case .status(let status) = error, status.code == .permissionDenied { channels[member] = nil }
         }
-        guard state.members != selection.members else { return }
         state.members = selection.members
-        log("the members are now \(state.members.joined(separator: ", "))")
-        save()
+        if state.members != old.members { log("the members are now \(state.members.joined(separator: ", "))") }
+        if state != old { save() }
     }
 
     // MARK: Credentials
@@ -164,6 +198,7 @@ final class ConnectorDaemon: ProxyRouting {
             return MemberSelection.mostCommon(lists, preferring: current)
         }
         state.agents = agreed(\.agents, state.agents)
+        hintedIDs = Set(bulletins.map(\.clusterId))
         selection.hints = agreed(\.members, selection.hints)
         save()
         loop.schedule(after: selection.healthy.isEmpty ? Self.probeInterval : Self.fetchInterval) { [self] in fetch() }

@@ -223,9 +223,13 @@ import Testing
 @Suite struct MemberSelectionTests {
     private let all = ["a:1", "b:1", "c:1"]
 
-    @Test func `connections go to members that have passed a probe, and otherwise to any`() {
+    @Test func `connections go to members that have passed a probe, and otherwise to any of this cluster`() {
         var selection = MemberSelection(members: all)
-        #expect(selection.next(without: ["a:1", "b:1"]) == "c:1")
+        #expect(selection.next(without: []) == nil)
+        selection.identified("c:1", isOwn: true)
+        #expect(selection.next(without: []) == "c:1")
+        selection.identified("c:1", isOwn: false)
+        #expect(selection.next(without: []) == nil)
         selection.succeeded("b:1", voters: all, at: .zero)
         #expect((0..<3).map { _ in selection.next(without: []) } == ["b:1", "b:1", "b:1"])
         #expect(selection.next(without: Set(all)) == nil)
@@ -233,7 +237,7 @@ import Testing
 
     @Test func `one member cannot change the list against the others`() {
         var selection = MemberSelection(members: all)
-        for member in all { selection.succeeded(member, voters: member == "c:1" ? ["c:1", "x:1"] : all, at: .zero) }
+        for member in all.reversed() { selection.succeeded(member, voters: member == "c:1" ? ["c:1", "x:1"] : all, at: .zero) }
         #expect(selection.members == all)
         for member in ["a:1", "b:1"] { selection.succeeded(member, voters: ["a:1", "b:1", "d:1"], at: .zero) }
         #expect(selection.members == ["a:1", "b:1", "d:1"])

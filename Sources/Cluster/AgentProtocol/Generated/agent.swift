@@ -551,11 +551,12 @@ package enum AgentPB {
         package var members: [String] = []
         package var trust: [AgentPB.SignedConnectorTrust] = []
         package var certificate: Bytes = []
+        package var clusterId: UInt64 = 0
 
         package init() {}
         package init(
             uid: String = "", cluster: String = "", ca: Bytes = [], agents: [String] = [], members: [String] = [],
-            trust: [AgentPB.SignedConnectorTrust] = [], certificate: Bytes = []
+            trust: [AgentPB.SignedConnectorTrust] = [], certificate: Bytes = [], clusterId: UInt64 = 0
         ) {
             self.uid = uid
             self.cluster = cluster
@@ -564,6 +565,7 @@ package enum AgentPB {
             self.members = members
             self.trust = trust
             self.certificate = certificate
+            self.clusterId = clusterId
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -576,12 +578,14 @@ package enum AgentPB {
                 case 5: try reader.read(&members)
                 case 6: try reader.read(&trust)
                 case 7: try reader.read(&certificate)
+                case 8: try reader.read(&clusterId)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(8, clusterId)
             writer.field(7, certificate)
             writer.field(6, trust)
             writer.field(5, members)
@@ -601,6 +605,7 @@ package enum AgentPB {
                 FieldDescriptor(5, "members", .string, .repeated),
                 FieldDescriptor(6, "trust", .message({ AgentPB.SignedConnectorTrust.descriptor }), .repeated),
                 FieldDescriptor(7, "certificate", .bytes),
+                FieldDescriptor(8, "cluster_id", .uint64),
             ])
     }
 
@@ -619,12 +624,13 @@ package enum AgentPB {
         package var certificate: Bytes = []
         package var agents: [String] = []
         package var members: [String] = []
+        package var clusterId: UInt64 = 0
 
         package init() {}
         package init(
             application: String = "", kind: String = "", port: UInt64 = 0, uid: String = "", cluster: String = "", key: Bytes = [],
             password: String = "", entry: String = "", bundle: Bytes = [], trustNumber: Int64 = 0, certificate: Bytes = [],
-            agents: [String] = [], members: [String] = []
+            agents: [String] = [], members: [String] = [], clusterId: UInt64 = 0
         ) {
             self.application = application
             self.kind = kind
@@ -639,6 +645,7 @@ package enum AgentPB {
             self.certificate = certificate
             self.agents = agents
             self.members = members
+            self.clusterId = clusterId
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -657,12 +664,14 @@ package enum AgentPB {
                 case 11: try reader.read(&certificate)
                 case 12: try reader.read(&agents)
                 case 13: try reader.read(&members)
+                case 14: try reader.read(&clusterId)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(14, clusterId)
             writer.field(13, members)
             writer.field(12, agents)
             writer.field(11, certificate)
@@ -694,6 +703,7 @@ package enum AgentPB {
                 FieldDescriptor(11, "certificate", .bytes),
                 FieldDescriptor(12, "agents", .string, .repeated),
                 FieldDescriptor(13, "members", .string, .repeated),
+                FieldDescriptor(14, "cluster_id", .uint64),
             ])
     }
 

@@ -24,6 +24,7 @@ extension AgentPB.ConnectorBulletin {
             uid: record.uid, cluster: record.inventory.inventory.name, ca: ca,
             agents: record.hosts.map { "\(AddressText.inURL($0.address)):\($0.instance.metricsPort)" }.sorted(),
             members: members.map { "\(AddressText.inURL($0.address)):\($0.clientPort)" }.sorted(), trust: record.connectorTrust,
-            certificate: record.credentials.last { !id.isEmpty && $0.connector == id }?.der ?? [])
+            certificate: record.credentials.last { !id.isEmpty && $0.connector == id }?.der ?? [],
+            clusterId: record.membership?.timeline.clusterId ?? 0)
     }
 }

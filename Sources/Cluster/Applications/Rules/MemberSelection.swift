@@ -16,10 +16,15 @@ package struct MemberSelection: Sendable {
     package private(set) var members: [String]
     /// Where the agents say that the members are. Anybody can forge that, so these count only once they have passed a probe.
     package var hints: [String] = []
+    /// Addresses that may have passed to another cluster. They get no connections. At the start, these are all.
+    package private(set) var unconfirmed: Set<String>
     private var health: [String: Health] = [:]
     private var turn = 0
 
-    package init(members: [String]) { self.members = members }
+    package init(members: [String]) {
+        self.members = members
+        unconfirmed = Set(members)
+    }
 
     package var healthy: [String] { members.filter { health[$0]?.successes ?? 0 > 0 } }
 
@@ -29,8 +34,17 @@ package struct MemberSelection: Sendable {
     package mutating func succeeded(_ member: String, voters: [String], at now: Duration) {
         guard toProbe.contains(member) else { return }
         health[member] = Health(successes: (health[member]?.successes ?? 0) + 1, lastSuccess: now, voters: voters.sorted())
+        unconfirmed.subtract(voters + [member])
+        // The first to answer after a start must not decide for those that are still to answer.
+        guard unconfirmed.allSatisfy({ health[$0] != nil }) else { return }
         members = Self.mostCommon(health.values.filter { $0.successes > 0 && !$0.voters.isEmpty }.map(\.voters), preferring: members)
         health = health.filter { members.contains($0.key) }
+        unconfirmed.formIntersection(members)
+    }
+
+    /// The server at this address has shown whether it belongs to the cluster.
+    package mutating func identified(_ member: String, isOwn: Bool) {
+        if isOwn { unconfirmed.remove(member) } else if members.contains(member) { unconfirmed.insert(member) }
     }
 
     package mutating func failed(_ member: String) {
@@ -41,7 +55,8 @@ package struct MemberSelection: Sendable {
 
     /// The healthy members in turn. Without any, the probes may be at fault, so the others are tried too.
     package mutating func next(without tried: Set<String>) -> String? {
-        guard let candidates = [healthy, members].map({ $0.filter { !tried.contains($0) } }).first(where: { !$0.isEmpty }) else {
+        let excluded = tried.union(unconfirmed)
+        guard let candidates = [healthy, members].map({ $0.filter { !excluded.contains($0) } }).first(where: { !$0.isEmpty }) else {
             return nil
         }
         turn += 1
