@@ -554,7 +554,9 @@ def test_the_loss_of_endpoints_is_announced(env, directory, kind):
     assert ("do not report their clients" in plan) == (kind != "covey")
 
     operator.covey("member", "replace", "n1", "n2", "--yes")
-    assert operator.status()["level"] == "AT-RISK"
+    # Looking at the endpoints does not mean that the application has them.
+    assert cluster.n2.address in operator.covey("env", "--application", "app", code=3).stdout
+    assert operator.status()["level"] == "AT-RISK" and "no endpoint of app" in findings(cluster, "application.endpoints")[0]["cause"]
     while outdated := findings(cluster, "application.endpoints"):
         assert cluster.n2.address in operator.follow(outdated[0]["remedies"][0]).stdout
     operator.wait_until_healthy(["n2"])

@@ -169,7 +169,7 @@ def test_inventory_needs_no_edit_after_a_replacement_and_a_member_can_move(env, 
         host.ports["client"] = port
     assert "CUTS OFF kubeadm" in operator.covey("apply", "--soak", "0s", code=3)
     operator.covey("apply", "--soak", "0s", "--yes")
-    operator.covey("env", "--application", "kubeadm")
+    operator.covey("env", "--application", "kubeadm", "--yes")
     operator.wait_until_healthy(["n1", "n3", "n4"])
     assert "Nothing to do" in operator.covey("apply")
     operator.expect_keys()

@@ -49,7 +49,7 @@ def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, pack
     # Release 0.1.0 did not record the endpoints that came with a certificate.
     for command in (replacement, ("host", "drain", leaving.name)):
         assert "CUTS OFF shop" in fleet.operate(*command, status=3)
-    fleet.operate("env", "--application", "shop")
+    fleet.operate("env", "--application", "shop", "--yes")
     assert "shop keeps 2 of its 3 endpoints" in fleet.operate(*replacement, "--yes")
     fleet.set_members(*fleet.others(leaving), joining)
     print(f"{old} to {new}; {longest_gap_summary(testbed, started_at)}")

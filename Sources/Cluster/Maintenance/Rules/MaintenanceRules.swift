@@ -58,7 +58,7 @@ package struct MaintenanceRules: Sendable {
             if let dependent, candidates.isEmpty {
                 let update = Remedy.printEndpoints(application: dependent)
                 return .needsOperator(
-                    "\(name) is dead, and is not replaced: it may be the last endpoint of \(dependent). First run: \(update)")
+                    "\(name) is dead, and is not replaced: it may be the last endpoint of \(dependent). First update it: \(update)")
             }
             let reason =
                 record.drained.first.map { "\($0) is drained" }

@@ -9,6 +9,8 @@ package struct RecordUpdate: Procedure {
     package let arguments: [String]
     private let change: @Sendable (inout ClusterRecord) -> Void
     private let isEmergency: Bool
+    /// What the operator must confirm.
+    package var losses: [Loss] = []
     /// Optional work that needs the same lock. It is not resumed.
     package var followUp: (@Sendable (OpenOperation) async -> Void)?
 
@@ -25,6 +27,7 @@ package struct RecordUpdate: Procedure {
         var proposal = Proposal()
         proposal.ignoresPause = true
         proposal.isEmergency = isEmergency
+        proposal.impact.losses = losses
         proposal.change = change
         return proposal
     }

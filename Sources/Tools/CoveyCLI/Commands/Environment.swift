@@ -12,7 +12,8 @@ extension Subcommand {
         Command(
             "env", CommonOptions.inventory, "print how etcdctl or an application reaches the cluster",
             options: CommonOptions.standard + [
-                Option("application", .text, "Print the current endpoints in this application's format, and record that it has them.")
+                Option("application", .text, "Print the current endpoints in this application's format, and ask whether it has them."),
+                CommonOptions.yes,
             ])
     ) { command in
         guard !command.values.isSet("application") else {
@@ -38,21 +39,25 @@ private func handOutEndpoints(_ command: ClusterCommand, _ session: OperatorSess
         throw OperationError(.usage, text: "\(what). See: \(Remedy.show(.operators))")
     }
     let endpoints = try command.memberEndpoints()
-    let update = RecordUpdate(["env", name]) { record in
-        for index in record.issued.indices where isCopiedByHand(record.issued[index]) { record.issued[index].endpoints = endpoints }
-    }
-    try await session.coordinator.run(update, view: view)
-    if let resources = record.issued.last(where: isCopiedByHand)?.resources, !resources.isEmpty {
+    let copies = record.issued.filter(isCopiedByHand)
+    if let resources = copies.last?.resources, !resources.isEmpty {
         let entries = resources.map { KubeadmOverride.entry($0, endpoints) }
         if command.values.asJSON { TerminalOutput.json(["overrides": .array(entries.map { .string($0) })]) }
         let heading = "# In the API server's --etcd-servers-overrides, replace the entries of these resources:\n"
         TerminalOutput.data(heading + entries.joined(separator: ",") + "\n")
-        return 0
+    } else {
+        let kind = record.inventory.inventory.applications.first { $0.name == name }?.kind
+        let configuration = ApplicationConfiguration(
+            kind ?? (name == AgentPB.IssuedCertificate.kubeadm.application ? .kubernetes : .generic), cluster: command.inventory.name,
+            endpoints: endpoints, files: nil)
+        if command.values.asJSON { TerminalOutput.json(["variables": configuration.json]) } else { TerminalOutput.data(configuration.text) }
     }
-    let kind = record.inventory.inventory.applications.first { $0.name == name }?.kind
-    let configuration = ApplicationConfiguration(
-        kind ?? (name == AgentPB.IssuedCertificate.kubeadm.application ? .kubernetes : .generic), cluster: command.inventory.name,
-        endpoints: endpoints, files: nil)
-    if command.values.asJSON { TerminalOutput.json(["variables": configuration.json]) } else { TerminalOutput.data(configuration.text) }
+    guard copies.contains(where: { $0.endpoints != endpoints }) else { return 0 }
+    var update = RecordUpdate(["env", name]) { record in
+        for index in record.issued.indices where isCopiedByHand(record.issued[index]) { record.issued[index].endpoints = endpoints }
+    }
+    let condition = "unless ALL of its hosts have these endpoints now. FIRST configure them: from then on, Covey protects only these"
+    update.losses = [.application(name, condition)]
+    try await session.coordinator.run(update, view: view)
     return 0
 }
