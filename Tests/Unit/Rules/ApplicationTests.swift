@@ -92,6 +92,7 @@ import Testing
         #expect(known.symptoms.map(\.level) == [.healthy])
         #expect(try known.losses(under: Fixture.document([1, 2, 4]).inventory).map(\.key) == ["cut off app"])
         #expect(known.losses(without: "kv2", "while it is drained").map(\.key) == ["cut off app"])
+        #expect(known.losses(without: "kv4", "while this spare reboots").isEmpty)
     }
 
     @Test func `a later certificate does not hide the endpoints of an earlier one`() throws {

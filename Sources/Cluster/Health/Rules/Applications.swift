@@ -193,6 +193,7 @@ package struct Applications {
 
     /// What applications lose while a voter does not serve. `period` says for how long.
     package func losses(without host: String, _ period: String) -> [Loss] {
+        guard inventory.voters.contains(where: { $0.name == host }), !record.drained.contains(host) else { return [] }
         let known = (dependingOn(host, missing: record.drained) + connectors(reachingOnly: [host])).map { name in
             guard withUnknownEndpoints.contains(name) else { return (name, "\(host) is its only endpoint, and does not serve \(period)") }
             let advice = "Compare its configuration with: \(Remedy.printEndpoints(application: name))"

@@ -15,13 +15,7 @@ package struct HostDrain: Procedure {
     package init(_ arguments: [String], _ options: OperationOptions) { (self.arguments, self.options) = (arguments, options) }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        var proposal = try await RollingRestart(arguments, options).proposeStop(coordinator, view, isResuming: isResuming)
-        guard !isResuming, let host = arguments.first, let applications = Applications(view, now: coordinator.environment.runtime.now)
-        else {
-            return proposal
-        }
-        proposal.impact.losses += applications.losses(without: host, "while it is drained")
-        return proposal
+        try await RollingRestart(arguments, options).proposeAbsence("while it is drained", coordinator, view, isResuming: isResuming)
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
@@ -55,7 +49,7 @@ package struct HostReboot: Procedure {
     }
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) async throws(OperationError) -> Proposal {
-        try await RollingRestart(arguments, options).proposeStop(coordinator, view, isResuming: isResuming)
+        try await RollingRestart(arguments, options).proposeAbsence("while it reboots", coordinator, view, isResuming: isResuming)
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
@@ -80,5 +74,18 @@ package struct HostReboot: Procedure {
             try await MemberRestarter(operation).waitUntilRejoined(host, after: 0)
         }
         return operation.record.drained.contains(host) ? [reboot] : [reboot, rejoin]
+    }
+}
+
+extension RollingRestart {
+    /// Unlike a restart, this lasts longer than applications wait. `period` says how long.
+    fileprivate func proposeAbsence(_ period: String, _ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool)
+        async throws(OperationError) -> Proposal
+    {
+        var proposal = try await proposeStop(coordinator, view, isResuming: isResuming)
+        if !isResuming, let host = arguments.first, let applications = Applications(view, now: coordinator.environment.runtime.now) {
+            proposal.impact.losses += applications.losses(without: host, period)
+        }
+        return proposal
     }
 }
