@@ -366,6 +366,25 @@ def test_a_throttled_application_keeps_its_connections(env, directory):
             until(is_written, "the write stays refused")
         assert refusals and all("too many requests" in text for text in refusals) and responses.is_active()
 
+    # The application cannot starve the probes.
+    is_over = threading.Event()
+
+    def flood(host):
+        with app.channel(f"{host.address}:{host.ports['client']}") as channel:
+            while not is_over.is_set():
+                with contextlib.suppress(grpc.RpcError):
+                    call(env, channel, "/etcdserverpb.KV/Range", key=b"/app/large")
+
+    with ThreadPoolExecutor(3) as pool:
+        floods = [pool.submit(flood, host) for host in cluster.voters]
+        try:
+            app.serve()
+            app.process.wait_for("3 of 3")
+        finally:
+            is_over.set()
+    for one in floods:
+        one.result()
+
     # A probe that was throttled instead would take a member without a leader for one that serves.
     cluster.n2.kill()
     cluster.n3.kill()

@@ -157,7 +157,7 @@ final class ConnectorDaemon: ProxyRouting {
             selection.failed(member)
             proxy.disconnect(from: member)
             lastProbeError = "\(member) belongs to another cluster"
-        // The probes share the application's rate limit, and a refusal says nothing about the member.
+        // The probes of all of an application's connectors share a rate limit, and a refusal says nothing about the member.
         case .failure(.status(let status)) where status.message.hasPrefix("covey: too many requests"): break
         case .failure(let error):
             selection.failed(member)

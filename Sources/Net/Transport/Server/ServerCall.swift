@@ -54,6 +54,8 @@ package struct PeerIdentity: Sendable, Equatable {
     package var serial: [UInt8]?
     /// The cluster host that the verified client certificate names; nil for other certificates.
     package var hostName: String?
+    /// Whether the client says that the connection is for a connector's probes.
+    package var isProbe = false
     package var isTLS: Bool
 
     /// Whether the certificate belongs to one of the cluster's hosts.

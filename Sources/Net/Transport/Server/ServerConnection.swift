@@ -136,6 +136,7 @@ final class ServerConnection: SocketOwner, ManagedConnection, BufferHolder {
         state.identity.peer.issuer = other.issuer
         state.identity.peer.serial = other.serial
         state.identity.peer.hostName = other.hostName
+        state.identity.peer.isProbe = other.certificate?.isProbe == true
         if let certificate = other.certificate { server.verified(certificate, of: identity) }
         isKnownHTTP2 = other.applicationProtocol == "h2"
         guard phase == .detecting, let admission = admission.take() else { return detectProtocol() }

@@ -67,6 +67,11 @@ package struct ClientLimitRules: Sendable, Equatable {
 }
 
 struct ClientRateBuckets {
+    private struct Account: Hashable {
+        var client: String
+        var isProbe: Bool
+    }
+
     private struct TokenBucket {
         /// The remaining requests and bytes. `bytes` is negative while the client is over its limit.
         var requests: Double
@@ -79,16 +84,17 @@ struct ClientRateBuckets {
     private static let clientsMax = 10_000
 
     let rules: ClientLimitRules
-    private var budgets: [String: TokenBucket] = [:]
+    private var budgets: [Account: TokenBucket] = [:]
     private var sweptAt: UInt64 = 0
 
     init(_ rules: ClientLimitRules) { self.rules = rules }
 
     /// Charges one request, plus the bytes transferred on the client's connection since its previous request. Returns nil if the request is
-    /// admitted, otherwise the error for the client.
-    mutating func charge(_ client: String, bytes: UInt64, now: UInt64) -> GRPCStatus? {
+    /// admitted, otherwise the error for the client. Probes have a budget of their own, of the same size.
+    mutating func charge(_ client: String, isProbe: Bool = false, bytes: UInt64, now: UInt64) -> GRPCStatus? {
         guard let limit = rules.limit(for: client) else { return nil }
-        var budget = budgets[client] ?? TokenBucket(requests: Double(limit.requests ?? 0), bytes: Double(limit.bytes ?? 0), at: now)
+        let account = Account(client: client, isProbe: isProbe)
+        var budget = budgets[account] ?? TokenBucket(requests: Double(limit.requests ?? 0), bytes: Double(limit.bytes ?? 0), at: now)
         let seconds = Double(now &- budget.at) / 1e9
         budget.at = now
         var refusal: GRPCStatus?
@@ -105,7 +111,7 @@ struct ClientRateBuckets {
             sweptAt = now
             budgets = budgets.filter { now &- $0.value.at < 1_000_000_000 }
         }
-        if budgets.count < Self.clientsMax || budgets[client] != nil { budgets[client] = budget }
+        if budgets.count < Self.clientsMax || budgets[account] != nil { budgets[account] = budget }
         return refusal
     }
 

@@ -76,7 +76,7 @@ package final class CallPipeline {
             guard lifetime.isOpen else { return }
         }
         let reply = isTracing ? tracing.traced(route.path, caller, message, reply) : reply
-        if let refusal = refusal(ofSize: message.byteCount) ?? learners.refusal(route.path, message) ?? refusal(of: caller) {
+        if let refusal = refusal(ofSize: message.byteCount) ?? learners.refusal(route.path, message) ?? refusal(of: caller, route.path) {
             return member.respond(reply, .failure(refusal))
         }
         guard route.isWaiting else { return route.serve(caller, message, reply) }
@@ -93,7 +93,7 @@ package final class CallPipeline {
         let lifetime = beginLongCall(caller)
         let stream = PipelineStream(outlet, lifetime, messageBytesMax: server.limits.messageBytesMax)
         guard lifetime.isOpen else { return stream }
-        if let refusal = learners.refuses(stream: path) ? EtcdError.notSupportedForLearner : refusal(of: caller, isStream: true) {
+        if let refusal = learners.refuses(stream: path) ? EtcdError.notSupportedForLearner : refusal(of: caller, path, isStream: true) {
             lifetime.cancel(refusal)
             return stream
         }
@@ -121,10 +121,10 @@ package final class CallPipeline {
     }
 
     @inline(__always)
-    private func refusal(of caller: Caller, isStream: Bool = false) -> GRPCStatus? {
+    private func refusal(of caller: Caller, _ path: String, isStream: Bool = false) -> GRPCStatus? {
         // The clients of a leader that has exited reconnect during the failover, and Go's client would end their watches for good.
         if caller.requiresLeader, !member.hasLeader, !(isStream && member.peers.isFailingOver) { return EtcdError.noLeader }
-        return limiter.isEnabled ? limiter.overLimit(caller) : nil
+        return limiter.isEnabled ? limiter.overLimit(caller, path: path) : nil
     }
 
     /// Returns the lifetime of a call that may last for as long as its client stays.
