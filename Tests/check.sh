@@ -13,6 +13,8 @@ logs=$(mktemp -d)
 # Keep test data in memory: the disk is not under test here, and may be busy.
 TMPDIR=$(mktemp -d -p "$([ -w /dev/shm ] && echo /dev/shm || echo /tmp)" covey-check.XXXXXX)
 export TMPDIR
+# Under root, some tests run programs as nobody.
+chmod 711 "$TMPDIR"
 running=()
 trap 'kill "${running[@]}" 2>/dev/null || true; rm -rf "$logs" "$TMPDIR"' EXIT
 
