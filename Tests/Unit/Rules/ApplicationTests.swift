@@ -95,6 +95,17 @@ import Testing
         #expect(known.losses(without: "kv4", "while this spare reboots").isEmpty)
     }
 
+    @Test func `a certificate whose CA was never recorded may be lost with any CA, although it is in use`() throws {
+        var view = try Fixture.view(of: Fixture.record { $0.issued = [credential()] })
+        for name in ["kv1", "kv2", "kv3"] {
+            view.members[name]?.clients = .init(knownSeconds: 3_600, entries: [.init(serial: "1", name: "app")])
+            view.agents[name]?.clientTrustDigests = ["new", "old"]
+        }
+        let known = try #require(Applications(view, now: Fixture.now))
+        #expect(known.losses(ifIssuedBy: "new", trusting: ["new", "old"]).isEmpty)
+        #expect(known.losses(ifIssuedBy: "new", trusting: ["new"]).map(\.key) == ["cut off app"])
+    }
+
     @Test func `a later certificate does not hide the endpoints of an earlier one`() throws {
         let known = try applications(credential(knowing: [1]), credential(serial: "2"))
         #expect(known.symptoms.map(\.level) == [.degraded] && known.dependingOn("kv1", missing: []) == ["app"])

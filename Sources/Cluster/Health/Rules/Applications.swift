@@ -339,10 +339,17 @@ package struct Applications {
     /// cross-certify such CAs, so a client counts as safe only if it was seen to be.
     package func losses(ifIssuedBy ca: String, trusting trusted: [String]) -> [Loss] {
         let bundles = VoterBundles(.client, view).digests.values
+        // The first CA of a bundle issues.
+        let isNewIssuer = bundles.contains { $0.first != ca }
+        let isCADropped = !bundles.joined().allSatisfy(trusted.contains)
         let current = newest.filter { $0.notAfter > now && $0.cas.first.map(isTrusted) != false }
         var found: Reasons = current.compactMap { credential in
-            guard let name = credential.application, let issuer = credential.cas.first else { return nil }
+            guard let name = credential.application, credential.connector.isEmpty else { return nil }
             let renew = "First run \(Remedy.issueCertificate(application: name)), and give it the new files"
+            guard let issuer = credential.cas.first else {
+                return isNewIssuer || isCADropped
+                    ? (name, "unless it has the right CAs already. Release 0.1.0 did not record them. \(renew)") : nil
+            }
             guard trusted.contains(issuer) else { return (name, "its certificate is from a CA that leaves the bundle. \(renew)") }
             return credential.cas.contains(ca) ? nil : (name, "it was not given the new CA. \(renew)")
         }
@@ -353,15 +360,14 @@ package struct Applications {
                 + "need new entries, and the applications a RESTART with a new configuration. To get both, run on their hosts afterwards"
             found.append(("the connectors of \(name)", "\(text): \(Remedy.connect(application: name))"))
         }
-        // The first CA of a bundle issues.
-        if bundles.contains(where: { $0.first != ca }) {
+        if isNewIssuer {
             for name in current.compactMap(\.application) + unlisted.map(\.label) {
                 let rereadsCAs = inventory.applications.contains { $0.name == name && $0.kind == .patroni }
                 let condition = rereadsCAs ? "" : ", and it was RESTARTED since. Most clients read CAs only at their start"
                 found.append((name, "unless the CA file on each of its hosts has the new CA\(condition)"))
             }
         }
-        if !bundles.joined().allSatisfy(trusted.contains) {
+        if isCADropped {
             let text = "unless it has loaded a certificate from a CA that stays. Most clients need a RESTART for that"
             found += (current.filter(mayUsePredecessor).map(holder) + unlisted.map(\.label)).map { ($0, text) }
         }
