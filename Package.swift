@@ -255,7 +255,7 @@ let package = Package(
             "Connector", "Sources/Tools/Connector",
             [
                 "Advice", "AgentProtocol", "CLI", "Crypto", "HTTP1", "IO", "Inventory", "JSON", "Linux", "Operations", "Primitives",
-                "Protobuf", "Proxies", "RecoveryModel", "Rules", "Systemd", "Transport",
+                "Protobuf", "Proxies", "Rules", "Systemd", "Transport",
             ]),
         tool(
             "covey", "Sources/Tools/covey",

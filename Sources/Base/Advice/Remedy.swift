@@ -140,11 +140,14 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
     /// The command line. It names the inventory unless that is the default, so that it cannot be run against another cluster by mistake.
     package func command(file: String) -> String {
         func covey(_ words: String?...) -> String {
-            (["covey"] + words.compactMap(\.self) + (file == Self.defaultFile ? [] : ["-f", file])).joined(separator: " ")
+            (["covey"] + words.compactMap(\.self) + (file == Self.defaultFile ? [] : ["-f", ShellQuoting.quoted(file)])).joined(
+                separator: " ")
         }
 
         // In etcdctl, -f has other meanings.
-        func ctl(_ words: String) -> String { "covey ctl \(words)" + (file == Self.defaultFile ? "" : " --inventory \(file)") }
+        func ctl(_ words: String) -> String {
+            "covey ctl \(words)" + (file == Self.defaultFile ? "" : " --inventory \(ShellQuoting.quoted(file))")
+        }
 
         switch self {
         case .apply: return covey("apply")

@@ -10,7 +10,6 @@ import Inventory
 import JSON
 import Linux
 import Operations
-import RecoveryModel
 import Rules
 
 package struct ConnectCommand {

@@ -56,6 +56,11 @@ import Testing
         #expect(Self.tree.usageError(typed) == nil, "\(line)")
     }
 
+    @Test func `advice names the inventory in use, as one word`() {
+        let lines = Remedy.fileInUse.withValue("my prod/a.yaml") { ["\(Remedy.apply)", "\(Remedy.show(.diskUsage))"] }
+        #expect(lines == ["covey apply -f 'my prod/a.yaml'", "covey ctl du --inventory 'my prod/a.yaml'"])
+    }
+
     @Test func `the list above has every remedy that is a command of Covey`() throws {
         let source = String(decoding: try FileSystem.read(ExternalTools.root + "/Sources/Base/Advice/Remedy.swift"), as: UTF8.self)
         let own = String(decoding: try FileSystem.read(#filePath), as: UTF8.self)

@@ -9,7 +9,6 @@ import Inventory
 import JSON
 import Linux
 import Operations
-import RecoveryModel
 import Rules
 
 extension Subcommand {

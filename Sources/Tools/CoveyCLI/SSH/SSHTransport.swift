@@ -7,7 +7,6 @@ import Inventory
 import JSON
 import Linux
 import Operations
-import RecoveryModel
 import Rules
 
 struct SSHTransport: Sendable {

@@ -1,12 +1,12 @@
 // Becomes root on a host. What its sudo demands is learned from the first refusal. The password is asked for once, is kept only in this
 // process, and reaches sudo through pipes, and only on the hosts that want one.
 
+import Advice
 import Glibc
 import IO
 import Inventory
 import Linux
 import Operations
-import RecoveryModel
 
 struct Sudo: Sendable, Equatable {
     var needsPassword = false
