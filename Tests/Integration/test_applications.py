@@ -535,6 +535,19 @@ def test_connectors_follow_rotations_of_the_client_ca(env, directory, kind):
 
 
 @long
+def test_the_rotation_that_outlives_an_applications_first_ca_is_announced(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app = Connected(cluster, "k8s", "kubernetes")
+    declare(cluster, app)
+    cluster.operator.covey("apply")
+    app.settings["ETCDCTL_CACERT"] = shutil.copy(app.files()[0], app.directory)
+    rotate = ["certs", "rotate-ca", "client", "--quiet-period=0s"]
+    for _ in range(4):
+        until(lambda: "has replaced" in cluster.operator.covey(*rotate, code=(0, 4)), "the rotation does not end")
+    assert "CUTS OFF k8s: unless it was RESTARTED" in cluster.operator.covey(*rotate, code=3) and app.works("a")
+
+
+@long
 def test_a_restore_keeps_the_present_applications(env, directory):
     cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION).bootstrap()
     former, present = Connected(cluster, "former"), Connected(cluster, "shop", "patroni")

@@ -133,10 +133,23 @@ package struct CARotationProcedure: Procedure {
         if impact.losses.contains(.clientCA) || impact.losses.contains(.replaceCA(.client)) {
             impact.losses += Loss.applicationsOfClientCA(view.record?.content)
         }
+        if role == .client, !isCompromised { impact.losses += try lossesOfOldestCA(coordinator, view) }
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised || view.record?.exposedCAs.contains { $0.role == role.rawValue } == true
         if shutsOutKeyHolders, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }
         return proposal
+    }
+
+    /// Only Patroni is known to read its CAs again, and nothing shows when another application was started.
+    private func lossesOfOldestCA(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> [Loss] {
+        guard let issuer = coordinator.environment.certificates as? LocalCertificateIssuer, let record = view.record?.content,
+            case let store = try Self.store(role, in: issuer.cas.directory), store.names.previous == nil,
+            let oldest = try coordinator.checking({ try store.oldestBridgedCA(now: issuer.cas.now) })
+        else { return [] }
+        let rereading = record.inventory.inventory.applications.filter { $0.kind == .patroni }.map(\.name)
+        return Set(record.credentials.compactMap(\.application)).subtracting(rereading).sorted().map {
+            .application($0, "unless it was RESTARTED since \(oldest) was replaced. Most clients read CAs only at their start")
+        }
     }
 
     /// Otherwise the CAs would be split between two machines, and neither could do every repair.

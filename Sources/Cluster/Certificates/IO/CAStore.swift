@@ -125,6 +125,12 @@ package struct CAStore: Sendable {
         try reload()
     }
 
+    /// The CA to which the next rotation leaves no chain of cross-certificates; nil if it drops none.
+    func oldestBridgedCA(now: Int64) throws(PKIError) -> String? {
+        let valid = try crossCertificate.isEmpty ? [] : Certificate.chain(pem: crossCertificate).filter { $0.notAfter > now }
+        return valid.count < Self.crossCertificatesMax ? nil : valid.last.map { DistinguishedName.common($0.issuer) }
+    }
+
     /// Makes the next CA the current one. `isBridged` is false if the old key may have been stolen. `operators` are the serial numbers
     /// of the operators' certificates that the old CA issued.
     package mutating func promoteNext(isBridged: Bool, operators: [String], now: Int64) throws(PKIError) {
