@@ -81,11 +81,14 @@ extension ClusterCommand {
                 TerminalOutput.error(
                     "Clients whose CA file still has the old CA accept its servers. Give them: \(directory.client)/ca.crt\n")
             }
+            if role == .client, flag("compromised") {
+                TerminalOutput.error("RESTART the applications once they have the new files, also those with connectors.\n")
+            }
             if flag("compromised"), !flag("keep-backup-keys"), inventory.backup?.caRecipients.isEmpty == false {
                 TerminalOutput.error("The backup keys could decrypt the old CA. After the last rotation, replace them in spec.backup.\n")
             }
             if flag("compromised") {
-                let request = Remedy.requestGrant(name: "NAME")
+                let request = Remedy.requestGrant(name: "NAME").command(file: Remedy.defaultFile)
                 TerminalOutput.error("Any other full operators lack the new CA, and need new grants with --full: \(request)\n")
             }
             let kits = flag("compromised") ? "lack the new CA" : "get the new CA only from a host or a backup target"
