@@ -32,6 +32,8 @@ final class ConnectorDaemon: ProxyRouting {
     private var channels: [String: GRPCChannel] = [:]
     private var lastListed: [String: Duration] = [:]
     private var probing: Set<String> = []
+    /// Those that have been reported as another cluster's.
+    private var foreign: Set<String> = []
     /// What the agents say that the cluster's ID is.
     private var hintedIDs: Set<UInt64> = []
     /// Connections wait in its backlog until a member has been identified.
@@ -114,7 +116,9 @@ final class ConnectorDaemon: ProxyRouting {
                 case .success(let response) where known.contains(response.header?.clusterId ?? 0): true
                 case .success: await ConnectorDaemon.certifiedUID(host, port, trusting: ca) == uid
                 case .failure(.status) where isUnconfirmed: await ConnectorDaemon.certifiedUID(host, port, trusting: ca) == uid
-                case .failure: nil
+                case .failure(.status), .failure(.timeout): nil
+                // Whichever server starts there next must be identified first.
+                case .failure: false
                 }
             mailbox.post { bound.value.probed(member, result, isOwn: isOwn) }
         }
@@ -157,6 +161,7 @@ final class ConnectorDaemon: ProxyRouting {
             selection.failed(member)
             proxy.disconnect(from: member)
             lastProbeError = "\(member) belongs to another cluster"
+            if foreign.insert(member).inserted { log(lastProbeError) }
         // The probes of all of an application's connectors share a rate limit, and a refusal says nothing about the member.
         case .failure(.status(let status)) where status.message.hasPrefix("covey: too many requests"): break
         case .failure(let error):

@@ -244,7 +244,7 @@ import Testing
         #expect(selection.next(without: []) == nil)
         selection.succeeded("b:1", voters: all, at: .zero)
         #expect((0..<3).map { _ in selection.next(without: []) } == ["b:1", "b:1", "b:1"])
-        #expect(selection.next(without: Set(all)) == nil)
+        #expect(selection.next(without: ["b:1"]) == nil, "being listed does not identify a server")
     }
 
     @Test func `one member cannot change the list against the others`() {
@@ -260,7 +260,7 @@ import Testing
         selection.hints = ["x:1"]
         selection.succeeded("a:1", voters: all, at: .zero)
         #expect(selection.toProbe == all)
-        selection.failed("a:1")
+        for member in all { selection.failed(member) }
         #expect(selection.toProbe.contains("x:1") && selection.next(without: Set(all)) == nil)
         selection.succeeded("x:1", voters: ["x:1"], at: .zero)
         #expect(selection.healthy == ["x:1"])

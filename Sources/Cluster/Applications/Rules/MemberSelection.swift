@@ -34,7 +34,7 @@ package struct MemberSelection: Sendable {
     package mutating func succeeded(_ member: String, voters: [String], at now: Duration) {
         guard toProbe.contains(member) else { return }
         health[member] = Health(successes: (health[member]?.successes ?? 0) + 1, lastSuccess: now, voters: voters.sorted())
-        unconfirmed.subtract(voters + [member])
+        unconfirmed.remove(member)
         // The first to answer after a start must not decide for those that are still to answer.
         guard unconfirmed.allSatisfy({ health[$0] != nil }) else { return }
         members = Self.mostCommon(health.values.filter { $0.successes > 0 && !$0.voters.isEmpty }.map(\.voters), preferring: members)
@@ -42,7 +42,7 @@ package struct MemberSelection: Sendable {
         unconfirmed.formIntersection(members)
     }
 
-    /// The server at this address has shown whether it belongs to the cluster.
+    /// A probe has shown whether a server of this cluster is at this address.
     package mutating func identified(_ member: String, isOwn: Bool) {
         if isOwn { unconfirmed.remove(member) } else if members.contains(member) { unconfirmed.insert(member) }
     }
