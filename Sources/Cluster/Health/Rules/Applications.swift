@@ -388,7 +388,13 @@ package struct Applications {
             return
                 "\(name) keeps \(left) of its \(urls.count) endpoints. Afterwards, update it: \(Remedy.printEndpoints(application: name))"
         }
-        return shrinking + (seesClients ? [] : ["these members do not report their clients, so only what Covey has handed out was checked"])
+        guard seesClients else {
+            return shrinking + ["these members do not report their clients, so only what Covey has handed out was checked"]
+        }
+        // A member forgets its clients when it restarts.
+        let young = inventory.voters.filter { !after.contains($0.clientURL) && reports[$0.name]?.knownSeconds ?? 0 < Self.day }
+        return shrinking
+            + young.map { "\($0.name) has no whole day's list of its clients, so one with a certificate of your own may be unnamed" }
     }
 
     /// For the plan of a restore; empty if all known applications are in the inventory.
