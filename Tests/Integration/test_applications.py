@@ -893,6 +893,9 @@ def test_a_restore_returns_no_lock_unless_the_leases_are_kept(env, directory, ki
     lease = operator.ctl("lease", "grant", "3600").stdout.split()[1]
     operator.ctl("put", "/service/shop/leader", "db1", "--lease", lease)
     operator.ctl("snapshot", "save", "old.db")
+    operator.ctl("put", "/service/shop/leader", "db2", "--lease", lease)
+    operator.covey("restore", "old.db", "--prefix=/service/", "--overwrite", "--keep-leases")
+    assert "db2" in operator.ctl("get", "/service/shop/leader")
     operator.ctl("lease", "revoke", lease)
 
     assert "left out" in operator.covey("restore", "old.db", "--prefix=/service/")

@@ -266,8 +266,8 @@ private struct RestoreBackupCommand {
         }
         TerminalOutput.data(
             "\(isDryRun ? "would restore" : "restored") \(written) of \(keys.pairs.count) keys; \(counts[.unchanged] ?? 0) are "
-                + "unchanged, \(counts[.newer] ?? 0) were modified since the "
-                + "backup\(counts[.newer] == nil ? "" : " (--overwrite replaces them)")\n")
+                + "unchanged, \(counts[.newer] ?? 0) were skipped as modified since the backup"
+                + (counts[.newer] == nil ? "\n" : " (--overwrite replaces those that have no lease)\n"))
         if skipped > 0 {
             TerminalOutput.data(
                 "\(skipped) had leases, and were left out, because they may be locks. To restore those too: --keep-leases\n")

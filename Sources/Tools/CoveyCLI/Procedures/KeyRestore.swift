@@ -16,7 +16,7 @@ package struct KeyRestore: Sendable {
 
     package enum Outcome: Sendable, Equatable {
         case restored, unchanged
-        /// The key has another value now; with `overwrites` it was replaced.
+        /// The key has another value now; with `overwrites` it was replaced, unless it has a lease.
         case newer, replaced
     }
 
@@ -43,7 +43,8 @@ package struct KeyRestore: Sendable {
         for _ in 0..<Self.attempts {
             let now = try await client.kv.range(RangeRequest(key: pair.key)).kvs.first
             if let now, now.value == pair.value { return .unchanged }
-            if now != nil && !overwrites { return .newer }
+            // A key with a lease may be a lock that somebody holds now.
+            if let now, !overwrites || now.lease != 0 { return .newer }
             let outcome = now == nil ? Outcome.restored : .replaced
             if isDryRun { return outcome }
             let isUnchanged = Compare(
