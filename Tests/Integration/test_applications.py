@@ -765,6 +765,9 @@ def test_only_a_renewal_puts_the_users_ca_files_into_effect_and_it_includes_the_
     old, new = create_ca(f"{directory}/old", subject="/O=Corp/OU=PKI"), create_ca(f"{directory}/new", subject="/CN=Corp, Inc.")
     cluster, put = with_own_client_ca(env, directory, old)
     operator = cluster.operator
+    put(new, old)
+    operator.covey("certs", "distribute-cas", code=3)
+    operator.expect_keys()
     put(old, new)
     assert "covey certs renew" in operator.covey("member", "replace", "n1", "n4", "--yes", code=3)
     assert "covey certs renew" in operator.covey("certs", "distribute-cas", code=3)

@@ -168,10 +168,13 @@ package struct ClusterCAs: Sendable {
             if try files.readIfExists(place + "/ca.crt") != trusted { try files.write(trusted, to: place + "/ca.crt", mode: 0o644) }
             guard let ca = issuing[kind] else { continue }
             let path = "\(place)/\(kind.rawValue)"
+            // The members may not trust the user's new CA yet, so a certificate stays for as long as its own CA is in the file.
+            let isOwnCA = kind == .client && inventory.clientCA.files != nil
+            let issuers = isOwnCA ? try Certificate.chain(pem: bundle(kind)) : [ca.certificate]
             // A certificate or key that cannot be read is replaced.
             if let old = try? files.certificates(path + ".crt")[0], let key = try? files.key(path + ".key"), old.belongs(to: key),
                 old.secondsLeft(now: now) > seconds / 3,
-                CertificateChainVerifier.verificationError([old], trusted: [ca.certificate], usages: [.client], at: now) == nil
+                CertificateChainVerifier.verificationError([old], trusted: issuers, usages: [.client], at: now) == nil
             {
                 continue
             }
