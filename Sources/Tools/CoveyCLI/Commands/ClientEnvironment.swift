@@ -62,6 +62,7 @@ package struct ClientEnvironment {
         }
         let context = value(of: "--context", removing: true)
         let inventory = value(of: "--inventory", removing: true)
+        let stateDirectory = value(of: "--state-dir", removing: true) ?? ProcessEnvironment["COVEY_STATE_DIR"]
         let isNamed = context != nil || inventory != nil
         let isOffline = ["help", "version", "completion", nil].contains(words.first) || ["--help", "-h"].contains { value(of: $0) != nil }
         let usesDiscovery = value(of: "--discovery-srv") ?? value(of: "-d") ?? ProcessEnvironment["ETCDCTL_DISCOVERY_SRV"] != nil
@@ -72,7 +73,7 @@ package struct ClientEnvironment {
             guard let location = try ClusterLocation.find(inventory: inventory, context: context) else { return nil }
             try location.checkIsNotOfRehearsal()
             let file = try InventoryFile.read(location.inventory)
-            let base = ProcessEnvironment["COVEY_STATE_DIR"] ?? location.stateDirectory ?? CommonOptions.stateDirectory
+            let base = stateDirectory ?? location.stateDirectory ?? CommonOptions.stateDirectory
             return try ClientEnvironment(file, try StateDirectory(base, of: file.inventory))
         }
         let hasTLS = ["cacert", "cert", "key"].contains { value(of: "--" + $0) ?? ProcessEnvironment["ETCDCTL_" + $0.uppercased()] != nil }
