@@ -111,7 +111,7 @@ def test_three_nodes_are_restored(env, directory, kind, case):
     plan = first.plan(plane.snapshot, "--members", plane.members)
     assert "DELETED: all leased keys" in plan and "lost" in others[0].ctl("get", "lost").stdout
     command = command_for_nodes(plan.stdout)
-    assert "Now run the same command on cp2, cp3" in first.run(*command)
+    assert "with this --id, on cp2, cp3" in first.run(*command)
     assert "All members run the restored data" in [node.run(*command) for node in others][-1]
     plane.expect_restored()
     assert all(len(list(node.data.glob("member.before-*/wal"))) == 1 for node in plane.nodes)

@@ -202,7 +202,7 @@ private struct StackedRestore {
             try member.memberIDs(at: member.peerURL) == ids
         }
         let waiting = try members.filter { try $0.name != member.name && member.memberIDs(at: $0.peerURL) != ids }.map(\.name)
-        let rest = "Now run the same command on \(waiting.joined(separator: ", "))."
+        let rest = "Now run the same command, with this --id, on \(waiting.joined(separator: ", "))."
         let hasQuorum = 2 * waiting.count < members.count
         var hasAlarm = false
         if hasQuorum {
