@@ -1,6 +1,7 @@
 """Adopts an unmanaged etcd cluster (Debian's unit, its own certificates) without a restart, migrates it to Covey and back, then backs it
 up and replaces a member."""
 
+import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 
@@ -150,4 +151,41 @@ def test_an_adopted_member_does_not_start_below_a_missing_mount(testbed, adopted
     signal = f"systemctl kill --kill-who=main {AGENT} --signal"
     sh(host, f"{signal} STOP; systemctl stop {ETCD}; umount {ETCD_DATA}; systemctl start {ETCD} || true; {mount}; {signal} CONT")
     until(lambda: host.property(ETCD, "ActiveState") == "active", 30, "the member is not started", pause=1)
+    fleet.wait_status_healthy()
+
+
+@under_load
+@pytest.mark.qualify("drills-etcd")
+def test_the_cluster_gets_connectors_once_it_is_migrated(testbed, adopted):
+    fleet = testbed.cluster
+    own = f"clientCA: {{mode: files, certificate: {fleet.clients.certificate}, key: {{file: {fleet.clients.key}}}}}"
+
+    def use_own_ca(text):
+        return re.sub("clientCA: .*", own, text)
+
+    text = fleet.inventory.read_text()
+    fleet.inventory.write_text(use_own_ca(text))
+    assert "covey migrate --to covey" in fleet.operate("apply", "--yes", status=3)
+    fleet.inventory.write_text(text)
+    migrate(testbed, "covey")
+
+    fleet.inventory.write_text(use_own_ca(fleet.inventory.read_text()))
+    fleet.operate("apply")
+    fleet.operate("certs", "renew")
+    fleet.wait_status_healthy()
+    host = fleet.hosts[0]
+    entry = json.loads(host.text("covey", "connect", "shop", host.address, "-o", "json"))
+    application = {"shop": {"write": ["/shop/"], "connectors": {host.name: entry["entry"]}}}
+    fleet.inventory.write_text(fleet.inventory.read_text().replace("  hosts:\n", f"  applications: {json.dumps(application)}\n  hosts:\n"))
+    fleet.operate("apply")
+    put = ["env", *map("=".join, entry["variables"].items()), "covey", "ctl", "put", "/shop/a", "1"]
+    host.run(put)
+    fleet.wait_status_healthy()
+
+    # The adopted unit would go back to the original certificates, and ignore revocations.
+    assert "Delete the setting unit" in fleet.operate("migrate", "--to", "etcd", status=3)
+    fleet.inventory.write_text(fleet.inventory.read_text().replace(f', unit: "{ETCD}"', ""))
+    fleet.operate("apply")
+    migrate(testbed, "etcd")
+    host.run(put)
     fleet.wait_status_healthy()

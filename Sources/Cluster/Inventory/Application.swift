@@ -131,7 +131,8 @@ extension Inventory {
                 report(path, "lists no keys that it may write", "add write: [PREFIX], such as \(example)")
             }
             if !application.connectors.isEmpty, clientCA.isNone || clientCA.externalDirectory != nil {
-                report(path + ".connectors", "Covey has no client CA that could certify them", "configure the application by hand")
+                let advice = "configure the application by hand, or see the end of docs/how-to/applications.md"
+                report(path + ".connectors", "Covey has no client CA that could certify them", advice)
             }
             for connector in application.connectors {
                 let own = "\(path).connectors.\(connector.name)"

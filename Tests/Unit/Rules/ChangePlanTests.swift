@@ -85,6 +85,23 @@ import Testing
         #expect(try ChangePlanner.plan(DesiredState(inventory: released.inventory), view).joining == ["kv2"])
     }
 
+    @Test func `Covey issues no certificates for an adopted unit`() throws {
+        func document(_ engine: String, mode: String) throws -> InventoryDocument {
+            let spec = "server: {engine: \(engine)}\n  tls: {clientCA: {mode: \(mode)}, peerCA: {mode: external, directory: /etc/given}}"
+            return try InventoryDocument(
+                parsing: Fixture.document(spec: spec).text.replacing("10.0.0.2,", with: "10.0.0.2, unit: a.service,"))
+        }
+        let adopted = try document("etcd", mode: "external, directory: /etc/given")
+        let issuing = try document("etcd", mode: "managed").inventory
+        let migrated = try document("covey", mode: "managed").inventory
+        let view = try Fixture.view(of: Fixture.record { $0.inventory = adopted })
+        let forward = #expect(throws: Refusal.self) { try ChangePlanner.plan(DesiredState(inventory: issuing), view) }
+        #expect(forward?.remedies == [.migrate(engine: "covey")])
+        #expect(try refusal { try AdoptedCertificates.checkChange(from: migrated, to: issuing) } == "CERT")
+        try AdoptedCertificates.checkChange(from: adopted.inventory, to: migrated)
+        try AdoptedCertificates.checkChange(from: issuing, to: issuing)
+    }
+
     @Test func `the name of an evicted host is refused`() throws {
         let record = try Fixture.record { $0.evicted = ["kv4"] }
         #expect(try refusal { try ChangePlanner.checkInventoryIsCurrent(Fixture.document().inventory, record) } == "HOSTS")

@@ -141,8 +141,8 @@ package struct AdoptionDraft: Sendable, Equatable {
             refusals.append("\(path) does not describe the members: " + (actual.map { "set spec.\(key): \($0)" } ?? "remove spec.\(key)"))
         }
         for (key, actual, listed) in [("clientCA", found.clientCA, existing.clientCA), ("peerCA", found.peerCA, existing.peerCA)] {
-            // A CA that Covey creates cannot be the one that the members trust.
-            guard actual.isNone ? !listed.isNone : listed.externalDirectory == nil && listed.files == nil else { continue }
+            // The members' units would not read certificates from Covey.
+            guard actual.isNone ? !listed.isNone : listed.externalDirectory == nil else { continue }
             let wanted = actual.externalDirectory.map { "{mode: external, directory: \($0)}" } ?? "{mode: none}"
             refusals.append("\(path) does not describe the members: set spec.tls.\(key): \(wanted)")
         }

@@ -389,6 +389,11 @@ extension ClusterReport {
                 notes.append("\(name): \(file.path) \(file.problem.isEmpty ? file.message : "ignored: \(file.problem)")")
             }
         }
+        for name in AdoptedCertificates.unused(in: inventory) {
+            let text =
+                "the certificates of \(name) are not checked, and revocations have no effect there. Return to mode external in spec.tls"
+            worsen(.certificateExpiry, on: name, .degraded, text, .apply)
+        }
         if !inventory.renewsOnHosts, !CARole.inUse(inventory).isEmpty {
             notes.append(
                 "certificates do not renew automatically (spec.tls.renewal); before they expire, run: "
