@@ -5,6 +5,7 @@ import glob
 import hashlib
 import io
 import os
+import pathlib
 import shutil
 import subprocess
 import time
@@ -58,6 +59,8 @@ def convert_and_revert(scenario, kind, together):
         expect(value == number or value in failed, "w/%d is %d, and %d was acknowledged" % (place, value, number))
     kept = sorted(name for name in os.listdir(changing[0].data) if name != "member")
     expect(kept == ["member.covey", "member.etcd"], "what is kept of %s: %s" % (changing[0].name, kept))
+    linked = [path for path in pathlib.Path(changing[0].data).rglob("*") if path.is_file() and path.stat().st_nlink > 1]
+    expect(not linked, "an agent could not take these from root: %s" % linked)
     return "%d writes, %d failed, longest silence %.1f s" % (len(writer.acknowledged), len(writer.failed), writer.longest)
 
 

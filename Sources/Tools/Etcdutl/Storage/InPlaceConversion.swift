@@ -48,11 +48,11 @@ final class InPlaceConversion {
         if direction == .fromEtcd { FileSystem.removeBestEffort(data.lockFile) }
     }
 
-    /// Saves a copy of the old directory. Immutable files are hard-linked, which takes no time and no space.
+    /// Saves a copy of the old directory. The database, which is about to leave it, is hard-linked, which takes no time and no space.
     func saveOriginal() throws(ToolError) {
         let kept = InPlaceConversion.part(data, direction)
         let wal = kept + "/wal"
-        try InPlaceConversion.hardLinkFiles(data.snap.path, kept + "/snap") { !$0.hasPrefix("tmp") && !$0.hasSuffix(".tmp") }
+        try InPlaceConversion.keepFiles(data.snap.path, kept + "/snap", linking: "db") { !$0.hasPrefix("tmp") && !$0.hasSuffix(".tmp") }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(wal) }
         for name in try InPlaceConversion.names(data.wal) where WALSegmentName(name) != nil {
             // A killed server may have left this segment unsynced. Sync it now, because the new store will depend on its entries.
@@ -60,7 +60,7 @@ final class InPlaceConversion {
             try GoFileErrors.copy(data.wal + "/" + name, to: wal + "/" + name)
         }
         if direction == .toEtcd {
-            try InPlaceConversion.hardLinkFiles(data.store, kept + "/store") { $0 == "data.mdb" }
+            try InPlaceConversion.keepFiles(data.store, kept + "/store", linking: "data.mdb") { $0 == "data.mdb" }
             for file in [data.formatFile, data.peerWatermarksFile] where try GoFileErrors.entryExists(file) {
                 try GoFileErrors.copy(file, to: kept + file.dropFirst(data.member.count))
             }
@@ -162,13 +162,17 @@ final class InPlaceConversion {
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.names(in: directory) }
     }
 
-    /// Hard-links the selected files of one directory into another.
-    private static func hardLinkFiles(_ directory: String, _ other: String, _ isWanted: (String) -> Bool) throws(ToolError) {
+    /// Copies the selected files of one directory into another. No file may keep two names, because an agent does not change the owner of
+    /// such a file if it belongs to root.
+    private static func keepFiles(_ directory: String, _ other: String, linking database: String, _ isWanted: (String) -> Bool)
+        throws(ToolError)
+    {
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(other) }
         for name in try names(directory) where isWanted(name) {
             let (from, to) = (directory + "/" + name, other + "/" + name)
             // Some file systems do not support hard links.
-            do throws(SystemError) { try FileSystem.makeHardLink(to, to: from) } catch { try GoFileErrors.copy(from, to: to) }
+            if name == database, bestEffort({ try FileSystem.makeHardLink(to, to: from) }) != nil { continue }
+            try GoFileErrors.copy(from, to: to)
         }
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.syncDirectory(other) }
     }
