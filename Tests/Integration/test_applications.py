@@ -96,6 +96,17 @@ class Copied(Client):
         self.settings = json.loads(self.cluster.operator.covey(*issue).stdout)["variables"]
 
 
+class SelfMade(Client):
+    """Covey has no record of its certificate."""
+
+    def __init__(self, cluster, name):
+        super().__init__(cluster.binary, cluster.directory / name)
+        own, variables = cluster.n1.intermediate("client").issue(self.directory / "own", "/CN=" + name), cluster.operator.client_variables()
+        self.settings = {
+            "ETCDCTL_ENDPOINTS": variables["ETCDCTL_ENDPOINTS"], "ETCDCTL_CACERT": cluster.operator.directory / variables["ETCDCTL_CACERT"],
+            "ETCDCTL_CERT": own.certificate, "ETCDCTL_KEY": own.key}
+
+
 def declare(cluster, *connectors, **more):
     """Lists these applications, with the prefixes /NAME/."""
     applications = {}
@@ -327,6 +338,20 @@ def test_a_watch_ends_with_its_prefix(env, directory, kind):
     with app.channel() as channel:
         responses = watch(env, channel, b"/app/a")
         declare(cluster, app, write=["/other/"])
+        cluster.operator.covey("apply", "--soak=0s", "--yes")
+        cluster.operator.ctl("put", "/app/a", "secret")
+        with contextlib.suppress(grpc.RpcError):
+            assert b"secret" not in next(responses)
+
+
+@long
+@pytest.mark.parametrize("kind", ["covey", "etcd35"])
+def test_a_watch_ends_with_its_application_although_its_certificate_is_of_the_users_making(env, directory, kind):
+    settings = dict(auth=AUTHENTICATION, server=server_setting(env, kind), applications="{app: {write: [/app/]}}")
+    cluster = Deployment(env, directory, voters=1, **settings).bootstrap()
+    with SelfMade(cluster, "app").channel() as channel:
+        responses = watch(env, channel, b"/app/a")
+        declare(cluster)
         cluster.operator.covey("apply", "--soak=0s", "--yes")
         cluster.operator.ctl("put", "/app/a", "secret")
         with contextlib.suppress(grpc.RpcError):
@@ -608,11 +633,7 @@ def test_draining_the_only_endpoint_is_announced(env, directory):
 @long
 def test_a_client_with_a_certificate_of_the_users_making_is_named_even_as_root(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
-    operator, app = cluster.operator, Client(env.covey, cluster.directory / "app")
-    own = cluster.n1.intermediate("client").issue(app.directory / "own", "/CN=root")
-    variables = operator.client_variables()
-    app.settings = {"ETCDCTL_ENDPOINTS": variables["ETCDCTL_ENDPOINTS"], "ETCDCTL_CACERT": operator.directory / variables["ETCDCTL_CACERT"],
-                    "ETCDCTL_CERT": own.certificate, "ETCDCTL_KEY": own.key}
+    operator, app = cluster.operator, SelfMade(cluster, "root")
 
     def plan():
         return operator.covey("member", "replace", "n1", "n2", "--dry-run")

@@ -49,7 +49,7 @@ package struct Applications {
     package func losesPrefixes(under target: Inventory) -> Bool {
         view.members.values.contains(where: \.isAuthenticationEnabled)
             && inventory.applications.contains { old in
-                target.applications.contains { $0.name == old.name && !old.prefixes(lostIn: $0).isEmpty }
+                !target.applications.contains { $0.name == old.name && old.prefixes(lostIn: $0).isEmpty }
             }
     }
 
@@ -210,7 +210,10 @@ package struct Applications {
         var found: Reasons = []
         for application in inventory.applications {
             guard let successor = target.applications.first(where: { $0.name == application.name }) else {
-                found.append((application.name, "the inventory no longer has it, so its credentials are revoked and its users deleted"))
+                let text = "the inventory no longer has it, so its credentials are revoked and its users deleted"
+                let isOpen = !view.members.values.contains(where: \.isAuthenticationEnabled)
+                let limit = ". Authentication is off, so it KEEPS its access if it needs no certificate, or has one that is not from Covey"
+                found.append((application.name, text + (isOpen ? limit : "")))
                 continue
             }
             if application.kind == .kubernetes, successor.kind != .kubernetes {
