@@ -561,6 +561,17 @@ def test_connectors_follow_rotations_of_the_client_ca(env, directory, kind):
 
 
 @long
+def test_the_expiry_of_a_former_ca_is_announced(env, directory):
+    cluster = Deployment(env, directory, voters=1, tls="{clientCA: {lifetime: 20d}, leaf: {lifetime: 2d}}").bootstrap()
+    declare(cluster, Connected(cluster, "k8s", "kubernetes"))
+    cluster.operator.covey("apply")
+    rotate = ["certs", "rotate-ca", "client", "--quiet-period=0s"]
+    assert "CUTS OFF k8s: unless you RESTART it after this rotation" in cluster.operator.covey(*rotate, code=3)
+    until(lambda: "has replaced" in cluster.operator.covey(*rotate, "--yes", code=(0, 4)), "the rotation does not end")
+    assert "RESTART k8s" in cluster.operator.covey("status", code=(0, 11))
+
+
+@long
 def test_the_rotation_that_outlives_an_applications_first_ca_is_announced(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app = Connected(cluster, "k8s", "kubernetes")

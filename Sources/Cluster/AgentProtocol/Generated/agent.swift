@@ -285,6 +285,7 @@ package enum AgentPB {
         package var agentsUnknownUntil: Int64 = 0
         package var formerHolders: [AgentPB.ExposedCA] = []
         package var connectorTrust: [AgentPB.SignedConnectorTrust] = []
+        package var formerClientCaEnds: [UInt64] = []
 
         package init() {}
         package init(
@@ -298,7 +299,7 @@ package enum AgentPB {
             releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
             keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = [], triedReleases: [String] = [],
             formerAgents: [AgentPB.ListedAgent] = [], agentsUnknownUntil: Int64 = 0, formerHolders: [AgentPB.ExposedCA] = [],
-            connectorTrust: [AgentPB.SignedConnectorTrust] = []
+            connectorTrust: [AgentPB.SignedConnectorTrust] = [], formerClientCaEnds: [UInt64] = []
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -337,6 +338,7 @@ package enum AgentPB {
             self.agentsUnknownUntil = agentsUnknownUntil
             self.formerHolders = formerHolders
             self.connectorTrust = connectorTrust
+            self.formerClientCaEnds = formerClientCaEnds
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -379,12 +381,14 @@ package enum AgentPB {
                 case 35: try reader.read(&agentsUnknownUntil)
                 case 36: try reader.read(&formerHolders)
                 case 37: try reader.read(&connectorTrust)
+                case 38: try reader.read(&formerClientCaEnds)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.packed(38, formerClientCaEnds)
             writer.field(37, connectorTrust)
             writer.field(36, formerHolders)
             writer.field(35, agentsUnknownUntil)
@@ -464,6 +468,7 @@ package enum AgentPB {
                 FieldDescriptor(35, "agents_unknown_until", .int64),
                 FieldDescriptor(36, "former_holders", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
                 FieldDescriptor(37, "connector_trust", .message({ AgentPB.SignedConnectorTrust.descriptor }), .repeated),
+                FieldDescriptor(38, "former_client_ca_ends", .uint64, .packed),
             ])
     }
 

@@ -133,23 +133,28 @@ package struct CARotationProcedure: Procedure {
         if impact.losses.contains(.clientCA) || impact.losses.contains(.replaceCA(.client)) {
             impact.losses += Loss.applicationsOfClientCA(view.record?.content)
         }
-        if role == .client, !isCompromised { impact.losses += try lossesOfOldestCA(coordinator, view) }
+        if role == .client, !isCompromised { impact.losses += try lossesOfFormerCAs(coordinator, view) }
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised || view.record?.exposedCAs.contains { $0.role == role.rawValue } == true
         if shutsOutKeyHolders, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }
         return proposal
     }
 
-    /// Only Patroni is known to read its CAs again, and nothing shows when another application was started.
-    private func lossesOfOldestCA(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> [Loss] {
+    /// An application that runs on with a former CA depends on its cross-certificate. Nothing shows when it was started.
+    private func lossesOfFormerCAs(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> [Loss] {
         guard let issuer = coordinator.environment.certificates as? LocalCertificateIssuer, let record = view.record?.content,
-            case let store = try Self.store(role, in: issuer.cas.directory), store.names.previous == nil,
-            let oldest = try coordinator.checking({ try store.oldestBridgedCA(now: issuer.cas.now) })
+            case let store = try Self.store(role, in: issuer.cas.directory), store.names.previous == nil
         else { return [] }
-        let rereading = record.inventory.inventory.applications.filter { $0.kind == .patroni }.map(\.name)
-        return Set(record.credentials.compactMap(\.application)).subtracting(rereading).sorted().map {
-            .application($0, "unless it was RESTARTED since \(oldest) was replaced. Most clients read CAs only at their start")
+        var conditions: [String] = []
+        if let oldest = try coordinator.checking({ try store.oldestBridgedCA(now: issuer.cas.now) }) {
+            conditions.append("it was RESTARTED since \(oldest) was replaced")
         }
+        if store.current.secondsLeft(now: issuer.cas.now) < 365 * 86_400 {
+            conditions.append(
+                "you RESTART it after this rotation, and before the old CA expires on \(UTCTime.text(store.current.notAfter))")
+        }
+        let reason = "unless \(conditions.joined(separator: ", and ")). Most clients read CAs only at their start"
+        return conditions.isEmpty ? [] : record.applicationsThatKeepCAs.map { .application($0, reason) }
     }
 
     /// Otherwise the CAs would be split between two machines, and neither could do every repair.
@@ -259,7 +264,11 @@ private struct CARotationSteps: Sendable {
             try await share()
             if let role = CARole(rawValue: role.rawValue) { try await CertificateProvisioner(operation).recordRotation(role) }
             if role == .agent, store.previous != nil { try await recordBackupCAs(store) }
-            if role == .client { try await ConnectorSteps(operation).certify() }
+            if role == .client {
+                let ends = try store.crossCertificates(validAt: issuer.cas.now).map(\.notAfter)
+                if ends != operation.record.formerClientCAEnds { try await operation.commit { $0.formerClientCAEnds = ends } }
+                try await ConnectorSteps(operation).certify()
+            }
             let hosts = try await trustedCAs(store)
             let mayBegin = store.names.current == rotation.from || issuer.cas.localCA(role) == nil
             guard CARotation.stage(store.names, hosts) ?? .trust <= last else { return }

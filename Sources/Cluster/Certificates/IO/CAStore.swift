@@ -125,9 +125,14 @@ package struct CAStore: Sendable {
         try reload()
     }
 
+    /// The newest first.
+    func crossCertificates(validAt now: Int64) throws(PKIError) -> [Certificate] {
+        try crossCertificate.isEmpty ? [] : Certificate.chain(pem: crossCertificate).filter { $0.notAfter > now }
+    }
+
     /// The CA to which the next rotation leaves no chain of cross-certificates; nil if it drops none.
     func oldestBridgedCA(now: Int64) throws(PKIError) -> String? {
-        let valid = try crossCertificate.isEmpty ? [] : Certificate.chain(pem: crossCertificate).filter { $0.notAfter > now }
+        let valid = try crossCertificates(validAt: now)
         return valid.count < Self.crossCertificatesMax ? nil : valid.last.map { DistinguishedName.common($0.issuer) }
     }
 

@@ -415,6 +415,14 @@ package struct Applications {
             expiringCredentials + expiringConnections + unfetchedCertificates + unusedSuccessors + shrunkenEndpoints + connectorProblems
         found += missingUsers + distrustedCredentials + unconfirmedRevocations + survivingConnections + openPeerPorts
         found += sparesWithoutSharedNames + unknownEndpoints
+        // It cannot degrade the cluster, because nothing would show that the restarts have happened.
+        if let end = record.formerClientCAEnds.first(where: { abs($0.bounded - now) < 30 * Self.day }) {
+            found += record.applicationsThatKeepCAs.map {
+                let text =
+                    "RESTART \($0) if it has run since before a rotation of the client CA: a former CA ends on \(UTCTime.text(end.bounded))"
+                return Symptom(.applicationExpiry, .healthy, text)
+            }
+        }
         let isOutdated = needsAccessChanges(for: inventory) || !Credential.ended(in: record, by: inventory).isEmpty
         if record.openOperation == nil, isOutdated {
             found.append(Symptom(.applicationAccess, .degraded, "the applications' users and roles differ from the inventory", [.apply]))
@@ -604,4 +612,12 @@ package struct Applications {
 
 extension AgentPB.SeenClient {
     fileprivate var label: String { "\(name.isEmpty ? "a client without a name" : name) at \(address)" }
+}
+
+extension ClusterRecord {
+    /// Only Patroni is known to read its CAs again while it runs.
+    package var applicationsThatKeepCAs: [String] {
+        let rereading = inventory.inventory.applications.filter { $0.kind == .patroni }.map(\.name)
+        return Set(credentials.compactMap(\.application)).subtracting(rereading).sorted()
+    }
 }

@@ -59,6 +59,8 @@ package struct ClusterRecord: Sendable, Equatable {
     /// The same for full operators who have not left, but whom a rotation of the agent CA has shut out.
     package var formerHolders: [AgentPB.ExposedCA] = []
     package var connectorTrust: [AgentPB.SignedConnectorTrust] = []
+    /// When the cross-certificates of the former client CAs end, in seconds since 1970.
+    package var formerClientCAEnds: [Int64] = []
     /// The names of hosts that are no longer trusted.
     package var evicted: [String] = []
     /// Why operations are refused; empty if they are allowed.
@@ -164,6 +166,7 @@ package struct ClusterRecord: Sendable, Equatable {
         // An operator's index lacks the details of credentials.
         for credential in stored.credentials { issued.add(credential: credential) }
         connectorTrust = stored.connectorTrust
+        formerClientCAEnds = stored.formerClientCAEnds
         let known = Set(issued.map(\.serial))
         issued += stored.issued.filter { !known.contains($0.serial) }
         evicted += stored.evicted.filter { !evicted.contains($0) }
@@ -324,7 +327,7 @@ package struct ClusterRecord: Sendable, Equatable {
             exposedRecipients: exposedRecipients, exposedCas: exposedCAs, keysWithCas: keysWithCAs, agents: agents.entries,
             triedReleases: triedReleases, formerAgents: agents.former, agentsUnknownUntil: agents.unknownUntil,
             formerHolders: formerHolders,
-            connectorTrust: connectorTrust
+            connectorTrust: connectorTrust, formerClientCaEnds: formerClientCAEnds.map { UInt64(clamping: $0) }
         ).encoded()
     }
 
@@ -349,6 +352,7 @@ package struct ClusterRecord: Sendable, Equatable {
             exposedCAs = wire.exposedCas
             formerHolders = wire.formerHolders
             connectorTrust = wire.connectorTrust
+            formerClientCAEnds = wire.formerClientCaEnds.map { Int64(clamping: $0) }
             keysWithCAs = wire.keysWithCas
             agents = AgentAllowlist(wire.agents, former: wire.formerAgents, unknownUntil: wire.agentsUnknownUntil)
             if let text = operation?.inventory, !text.isEmpty { target = try InventoryDocument(parsing: text) }

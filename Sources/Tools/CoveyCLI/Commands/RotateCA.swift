@@ -79,7 +79,8 @@ extension ClusterCommand {
             TerminalOutput.data("\(names.current) has replaced \(rotation.from).\n")
             if role == .client {
                 TerminalOutput.error(
-                    "Clients whose CA file still has the old CA accept its servers. Give them: \(directory.client)/ca.crt\n")
+                    "Clients that still have the old CA trust it, and can connect only until it expires. Give them "
+                        + "\(directory.client)/ca.crt, and restart them.\n")
             }
             if role == .client, flag("compromised") {
                 TerminalOutput.error("RESTART the applications once they have the new files, also those with connectors.\n")
