@@ -582,6 +582,8 @@ def test_the_rotation_that_outlives_an_applications_first_ca_is_announced(env, d
     for _ in range(4):
         until(lambda: "has replaced" in cluster.operator.covey(*rotate, code=(0, 4)), "the rotation does not end")
     assert "CUTS OFF k8s: unless it was RESTARTED" in cluster.operator.covey(*rotate, code=3) and app.works("a")
+    cluster.add_operator("bob", "--full")
+    assert "CUTS OFF k8s: unless it was RESTARTED" in cluster.operator.covey("operator", "revoke", "bob", code=3)
 
 
 @long

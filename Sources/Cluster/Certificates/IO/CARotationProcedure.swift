@@ -133,7 +133,7 @@ package struct CARotationProcedure: Procedure {
         if impact.losses.contains(.clientCA) || impact.losses.contains(.replaceCA(.client)) {
             impact.losses += Loss.applicationsOfClientCA(view.record?.content)
         }
-        if role == .client, !isCompromised { impact.losses += try lossesOfFormerCAs(coordinator, view) }
+        if role == .client, !isCompromised { impact.losses += try Self.lossesOfFormerCAs(coordinator, view) }
         var proposal = Proposal(impact: impact)
         proposal.ignoresPause = isCompromised || view.record?.exposedCAs.contains { $0.role == role.rawValue } == true
         if shutsOutKeyHolders, !isResuming { proposal.change = { $0.cutOffKeys(sparingCurrent: areBackupKeysSafe) } }
@@ -141,9 +141,10 @@ package struct CARotationProcedure: Procedure {
     }
 
     /// An application that runs on with a former CA depends on its cross-certificate. Nothing shows when it was started.
-    private func lossesOfFormerCAs(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> [Loss] {
+    package static func lossesOfFormerCAs(_ coordinator: Coordinator, _ view: ClusterView) throws(OperationError) -> [Loss] {
         guard let issuer = coordinator.environment.certificates as? LocalCertificateIssuer, let record = view.record?.content,
-            case let store = try Self.store(role, in: issuer.cas.directory), store.names.previous == nil
+            obstacle(.client, record.inventory.inventory) == nil, case let store = try store(.client, in: issuer.cas.directory),
+            store.names.previous == nil
         else { return [] }
         var conditions: [String] = []
         if let oldest = try coordinator.checking({ try store.oldestBridgedCA(now: issuer.cas.now) }) {

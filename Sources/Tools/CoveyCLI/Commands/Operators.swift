@@ -61,8 +61,9 @@ private struct Departure {
         let hadCAs = command.flag("rotate-cas") || keepsCAs || theirs.contains { $0.isOfFullOperator && $0.revoked == 0 }
         if hadCAs {
             guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
-            session.console.show(Impact(losses: [.allCAs]).text)
-            try await session.console.confirm(Impact(losses: [.allCAs]))
+            let impact = Impact(losses: try [.allCAs] + CARotationProcedure.lossesOfFormerCAs(session.coordinator, view))
+            session.console.show(impact.text)
+            try await session.console.confirm(impact)
             session.console.log("if this is interrupted, run it again, because it ends with a list of what else \(name) could hold")
         }
         if !hadCAs, name == OperatorCertificateGrant.root, theirs.allSatisfy({ $0.revoked != 0 }) {
