@@ -92,14 +92,22 @@ import Testing
                 parsing: Fixture.document(spec: spec).text.replacing("10.0.0.2,", with: "10.0.0.2, unit: a.service,"))
         }
         let adopted = try document("etcd", mode: "external, directory: /etc/given")
-        let issuing = try document("etcd", mode: "managed").inventory
-        let migrated = try document("covey", mode: "managed").inventory
+        let issuing = try document("etcd", mode: "managed")
         let view = try Fixture.view(of: Fixture.record { $0.inventory = adopted })
-        let forward = #expect(throws: Refusal.self) { try ChangePlanner.plan(DesiredState(inventory: issuing), view) }
+        let forward = #expect(throws: Refusal.self) { try ChangePlanner.plan(DesiredState(inventory: issuing.inventory), view) }
         #expect(forward?.remedies == [.migrate(engine: "covey")])
-        #expect(try refusal { try AdoptedCertificates.checkChange(from: migrated, to: issuing) } == "CERT")
-        try AdoptedCertificates.checkChange(from: adopted.inventory, to: migrated)
-        try AdoptedCertificates.checkChange(from: issuing, to: issuing)
+
+        func check(_ current: InventoryDocument, _ target: InventoryDocument, revoked: [AgentPB.IssuedCertificate] = []) throws -> String? {
+            let record = try Fixture.record {
+                $0.inventory = current
+                $0.revoked = revoked
+            }
+            return try refusal { try AdoptedCertificates.checkChange(of: record, to: target.inventory, now: Fixture.now) }
+        }
+        let migrated = try document("covey", mode: "external, directory: /etc/given")
+        #expect(try check(document("covey", mode: "managed"), issuing) == "CERT")
+        #expect(try check(migrated, adopted, revoked: [.init(ca: "client", serial: "1", notAfter: Fixture.now + 1)]) == "CERT")
+        #expect(try check(migrated, adopted) == nil && check(issuing, issuing) == nil && check(adopted, migrated) == nil)
     }
 
     @Test func `the name of an evicted host is refused`() throws {

@@ -44,7 +44,9 @@ package struct EngineMigration: Procedure {
         // The target of a stopped migration may have been switched back for one member's rollback.
         let base = isResuming ? view.record?.target ?? coordinator.document : coordinator.document
         let target = try coordinator.checking { try base.withEngine(engine) }
-        try coordinator.checking { try AdoptedCertificates.checkChange(from: view.record?.inventory.inventory, to: target.inventory) }
+        try coordinator.checking {
+            try AdoptedCertificates.checkChange(of: view.record?.content, to: target.inventory, now: coordinator.environment.runtime.now)
+        }
         // With both engines in the cluster, the versions differ by intent.
         let isMixed = isResuming || view.ledger?.isMigrating == true
         let checks = SafetyCheck.change.filter { !isMixed || $0 != .version }

@@ -2,6 +2,7 @@
 // unused, and would hide the expiry of the real ones. Revocations would have no effect.
 
 import Advice
+import AgentProtocol
 import Inventory
 
 package enum AdoptedCertificates {
@@ -11,14 +12,22 @@ package enum AdoptedCertificates {
     }
 
     /// A cluster that is in this state already must still be repairable.
-    package static func checkChange(from current: Inventory?, to target: Inventory) throws(Refusal) {
-        let before = current.map(unused) ?? []
-        guard let host = unused(in: target).first(where: { !before.contains($0) }), let unit = target.adoptedUnit(of: host) else { return }
-        let what = "\(host) would run under \(unit), which reads neither Covey's certificates nor its revocations"
-        guard current?.adoptedUnit(of: host) != nil else {
-            throw Refusal(
-                "CERT", what, "Delete the setting unit from all of spec.hosts, so that Covey's own unit runs etcd, and run", .apply)
+    package static func checkChange(of record: ClusterRecord?, to target: Inventory, now: Int64) throws(Refusal) {
+        let current = record?.inventory.inventory
+        // What Covey has issued in an earlier mode stays valid, unless the members read its revocations.
+        let hasIssued = record.map { $0.issued + $0.revoked }?.contains { CARole(rawValue: $0.ca) != nil && $0.notAfter > now } == true
+        let isIssuing = !CARole.issuedByCovey(target).isEmpty
+        for host in target.voters.map(\.name) {
+            guard let unit = target.adoptedUnit(of: host) else { continue }
+            let what = "\(host) would run under \(unit), which reads neither Covey's certificates nor its revocations"
+            if current?.adoptedUnit(of: host) == nil, isIssuing || hasIssued {
+                throw Refusal(
+                    "CERT", what, "Delete the setting unit from all of spec.hosts, so that Covey's own unit runs etcd, and run", .apply)
+            }
+            if isIssuing, current.map(unused)?.contains(host) != true {
+                throw Refusal(
+                    "CERT", what, "Keep mode external in spec.tls, and add no connectors, until you have run", .migrate(engine: "covey"))
+            }
         }
-        throw Refusal("CERT", what, "Keep mode external in spec.tls, and add no connectors, until you have run", .migrate(engine: "covey"))
     }
 }

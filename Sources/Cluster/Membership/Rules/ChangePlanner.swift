@@ -62,7 +62,7 @@ package struct ChangePlanner {
         try checkPaths(desired.inventory, view.record?.content)
         planner.plan.leftOut = view.unreachable.keys.sorted()
         if let membership = view.record?.activeMembership {
-            try AdoptedCertificates.checkChange(from: view.record?.inventory.inventory, to: desired.inventory)
+            try AdoptedCertificates.checkChange(of: view.record?.content, to: desired.inventory, now: desired.now)
             try planner.planChange(membership)
         } else {
             try planner.planBootstrap()
