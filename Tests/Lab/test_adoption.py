@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from drills.adoption import ETCD, ETCD_DATA
+from drills.adoption import ETCD, ETCD_DATA, LOAD_BALANCER
 from drills.backups import enable_backups
 from drills.cluster import NAME, UNIT
 from drills.fleet import AGENT
@@ -170,6 +170,9 @@ def test_the_cluster_gets_connectors_once_it_is_migrated(testbed, adopted):
     migrate(testbed, "covey")
 
     fleet.inventory.write_text(use_own_ca(fleet.inventory.read_text()))
+    assert f"CUTS OFF clients that connect to {LOAD_BALANCER}" in fleet.operate("apply", status=3)
+    names = json.dumps({host.name: [LOAD_BALANCER] for host in fleet.hosts})
+    fleet.inventory.write_text(fleet.inventory.read_text().replace(own, f"{own}\n    leaf: {{extraSANs: {names}}}"))
     fleet.operate("apply")
     fleet.operate("certs", "renew")
     fleet.wait_status_healthy()

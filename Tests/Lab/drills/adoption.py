@@ -11,6 +11,8 @@ ETCD = "etcd.service"
 ETCD_CONFIG = "/etc/etcd"
 # As with kubespray and kubeadm. The directory above it is not etcd's.
 ETCD_DATA = "/var/lib/etcd"
+# A further name in the certificates.
+LOAD_BALANCER = "etcd.example.test"
 # The unit of Debian's package.
 SERVICE = """[Unit]
 Description=etcd - highly-available key value store
@@ -90,7 +92,7 @@ class Adopted(Upstream):
             host.run(["useradd", "--system", "--home-dir", "/var/lib/etcd", "--shell", "/usr/sbin/nologin", "etcd"])
             host.run(["install", "-d", "-m", "0700", "-o", "etcd", "-g", "etcd", "/var/lib/etcd"])
         for host in self.hosts:
-            names = [f"DNS:{host.name}", f"IP:{host.address}", "IP:127.0.0.1"]
+            names = [f"DNS:{host.name}", f"IP:{host.address}", "IP:127.0.0.1", f"DNS:{LOAD_BALANCER}"]
             for kind, ca in (("server", self.clients), ("peer", self.peers)):
                 certificate, key = ca.issue(f"{host.name}-{kind}", host.name, names)
                 host.put(certificate, f"{ETCD_CONFIG}/{kind}.crt", mode=0o644)

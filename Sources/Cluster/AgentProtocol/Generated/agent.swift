@@ -3440,12 +3440,13 @@ package enum AgentPB {
         package var isExternal: Bool = false
         package var hasOutdatedConstraints: Bool = false
         package var trustDigests: [String] = []
+        package var otherNames: [String] = []
 
         package init() {}
         package init(
             name: String = "", serial: String = "", issuer: String = "", notBefore: Int64 = 0, notAfter: Int64 = 0,
             fingerprint: String = "", problem: String = "", due: Int64 = 0, isExternal: Bool = false, hasOutdatedConstraints: Bool = false,
-            trustDigests: [String] = []
+            trustDigests: [String] = [], otherNames: [String] = []
         ) {
             self.name = name
             self.serial = serial
@@ -3458,6 +3459,7 @@ package enum AgentPB {
             self.isExternal = isExternal
             self.hasOutdatedConstraints = hasOutdatedConstraints
             self.trustDigests = trustDigests
+            self.otherNames = otherNames
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3474,12 +3476,14 @@ package enum AgentPB {
                 case 9: try reader.read(&isExternal)
                 case 10: try reader.read(&hasOutdatedConstraints)
                 case 11: try reader.read(&trustDigests)
+                case 12: try reader.read(&otherNames)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(12, otherNames)
             writer.field(11, trustDigests)
             writer.field(10, hasOutdatedConstraints)
             writer.field(9, isExternal)
@@ -3507,6 +3511,7 @@ package enum AgentPB {
                 FieldDescriptor(9, "is_external", .bool),
                 FieldDescriptor(10, "has_outdated_constraints", .bool),
                 FieldDescriptor(11, "trust_digests", .string, .repeated),
+                FieldDescriptor(12, "other_names", .string, .repeated),
             ])
     }
 

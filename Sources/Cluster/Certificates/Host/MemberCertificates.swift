@@ -357,6 +357,9 @@ package final class MemberCertificates {
         return leaves(inventory).map { leaf in
             var state = AgentPB.CertificateState(leaf.kind.rawValue, leaf.certificate, problem: leaf.problem)
             (state.due, state.isExternal) = (leaf.due, leaf.directory != nil)
+            if leaf.kind == .server, state.isExternal, let certificate = leaf.certificate {
+                state.otherNames = CertificateKind.otherNames(in: certificate, inventory)
+            }
             state.hasOutdatedConstraints = leaf.kind == .server && leaf.isIssuedHere && leaf.issuer?.constrainsAddresses == true
             return state
         }

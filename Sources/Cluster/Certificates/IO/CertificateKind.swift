@@ -22,7 +22,7 @@ package enum CertificateKind: String, Sendable, CaseIterable {
         var names: [String]
         switch self {
         case .server:
-            names = [host.address, host.name, "localhost", "127.0.0.1", "::1"] + (inventory.extraNames[host.name] ?? [])
+            names = [host.address, host.name] + Self.loopbackNames + (inventory.extraNames[host.name] ?? [])
         case .peer:
             // Members check the source address of peer connections. If all hosts share one machine, that is 127.0.0.1.
             names = [host.peerAddress, host.name] + (AddressText.isLoopback(host.peerAddress) ? ["127.0.0.1"] : [])
@@ -30,6 +30,16 @@ package enum CertificateKind: String, Sendable, CaseIterable {
         }
         var seen: Set<String> = []
         return names.filter { seen.insert($0).inserted }
+    }
+
+    private static let loopbackNames = ["localhost", "127.0.0.1", "::1"]
+
+    /// The names in a server's certificate besides those of the hosts, such as a load balancer's.
+    package static func otherNames(in certificate: Certificate, _ inventory: Inventory) -> [String] {
+        let usual = inventory.hosts.flatMap { [$0.name, $0.address, $0.peerAddress] } + loopbackNames
+        let addresses = usual.compactMap(IPAddressText.parse)
+        return certificate.dnsNames.map { $0.lowercased() }.filter { !usual.contains($0) }
+            + certificate.ipAddresses.filter { !addresses.contains($0) }.map(IPAddressText.format)
     }
 
     package func profile(_ host: Inventory.Host, _ inventory: Inventory, now: Int64) -> CertificateTemplate {

@@ -283,7 +283,10 @@ package struct Applications {
 
     /// Nothing shows which name a client verifies.
     private func lostNames(_ target: Inventory) -> Reasons {
-        func names(_ host: Inventory.Host) -> [String] { inventory.extraNames[host.name] ?? [] }
+        func names(_ host: Inventory.Host) -> [String] {
+            let replaced = target.clientCA.externalDirectory == nil ? view.agents[host.name]?.certificates ?? [] : []
+            return (inventory.extraNames[host.name] ?? []) + replaced.flatMap(\.otherNames)
+        }
         return target.voters.flatMap { host in
             let needed = inventory.voters.first { $0.name == host.name }.map(names) ?? sharedNames
             let text = "the certificate of \(host.name) will lack that name. To avoid this, list it in spec.tls.leaf.extraSANs.\(host.name)"

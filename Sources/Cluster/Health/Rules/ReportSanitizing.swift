@@ -26,6 +26,7 @@ extension String {
 extension AgentPB.CertificateState {
     fileprivate var sanitized: Self {
         var copy = self
+        copy.otherNames = otherNames.prefix(64).map(\.reported)
         (copy.notBefore, copy.notAfter, copy.due) = (notBefore.bounded, notAfter.bounded, due.bounded)
         (copy.name, copy.serial, copy.issuer, copy.problem) = (name.reported, serial.reported, issuer.reported, problem.reported)
         return copy
