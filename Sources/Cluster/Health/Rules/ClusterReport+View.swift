@@ -389,7 +389,7 @@ extension ClusterReport {
                 notes.append("\(name): \(file.path) \(file.problem.isEmpty ? file.message : "ignored: \(file.problem)")")
             }
         }
-        for name in AdoptedCertificates.unused(in: inventory) {
+        for name in view.record.map({ AdoptedCertificates.unused(in: $0.inventory.inventory) }) ?? [] {
             let text =
                 "the certificates of \(name) are not checked, and revocations have no effect there. Return to mode external in spec.tls"
             worsen(.certificateExpiry, on: name, .degraded, text, .apply)
