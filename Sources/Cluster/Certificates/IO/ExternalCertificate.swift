@@ -86,7 +86,8 @@ package struct ExternalOperatorCertificate {
         guard let given = inventory.clientCA.externalDirectory else { return nil }
         // For an adopted cluster, `covey adopt` has installed the files. If this machine is one of the hosts, the external directory
         // holds that host's certificate instead of the operator's.
-        let isAdopted = inventory.hosts.contains { $0.unit != nil }
+        // Once no host has its unit any more, an adopted cluster is known only by the lack of that directory.
+        let isAdopted = inventory.hosts.contains { $0.unit != nil } || !disk.mayExist(given)
         let isInPlace = isAdopted && disk.mayExist(place + "/client.crt")
         let path = (isInPlace ? place : given) + "/client"
         let ca = isInPlace ? place + "/ca.crt" : "\(given)/\(CARole.client.bundle)"
