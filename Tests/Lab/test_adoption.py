@@ -168,6 +168,9 @@ def test_the_cluster_gets_connectors_once_it_is_migrated(testbed, adopted):
     assert "covey migrate --to covey" in fleet.operate("apply", "--yes", status=3)
     fleet.inventory.write_text(text)
     migrate(testbed, "covey")
+    # The agents' certificates are not named root, and are no clients.
+    plan = fleet.operate("member", "replace", fleet.hosts[0].name, next(one.name for one in fleet.all_hosts if one not in fleet.hosts), "--dry-run")
+    assert "do not report their clients" not in plan and "CUTS OFF h" not in plan
 
     fleet.inventory.write_text(use_own_ca(fleet.inventory.read_text()))
     assert f"CUTS OFF clients that connect to {LOAD_BALANCER}" in fleet.operate("apply", status=3)

@@ -18,7 +18,8 @@ package final class OperatorEndpoints: ClientCertificateObserver {
         .failure(StorageFormatError(description: "the member has no data yet"))
     }
 
-    /// Without authentication every client administers the cluster, so it may also finalize an upgrade.
+    /// Without authentication every client administers the cluster, so it may also finalize an upgrade and list the clients. The agents
+    /// of an adopted cluster need that, because their certificates have other names.
     package var isAuthEnabled: () -> Bool = { true }
 
     /// Per-client load since the previous call. Set as soon as clients are served.
@@ -52,7 +53,7 @@ package final class OperatorEndpoints: ClientCertificateObserver {
     // MARK: Requests
 
     package func serve(_ request: HTTPRequest, _ peer: PeerIdentity) -> PlainHTTPResponse {
-        let isOpen = request.path == "/covey/storage-format" && !isAuthEnabled()
+        let isOpen = ["/covey/storage-format", "/covey/clients"].contains(request.path) && !isAuthEnabled()
         guard isOpen || peer.isTLS && peer.commonName == "root" else {
             return .text(403, "this endpoint requires a client certificate with the common name root\n")
         }

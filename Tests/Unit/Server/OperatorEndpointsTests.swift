@@ -51,7 +51,7 @@ import Transport
         return pages.serve(HTTPRequest(method: method, target: path, body: Array(body.utf8)), peer)
     }
 
-    @Test func `only root may list client certificates`() throws {
+    @Test func `with authentication, only root may list client certificates`() throws {
         let pages = OperatorEndpoints(now: { 500 })
         _ = pages.began(certificate("CN=app", "CN=old"), from: "[fd00::9]:41234")
         for (name, isHost) in [(nil, false), ("app", false), ("kv1", true)] as [(String?, Bool)] {
@@ -60,6 +60,8 @@ import Transport
         #expect(ask(pages, "root", isHost: true, "/covey/clients").status == 200)
         let document = try JSONValue(parsing: ask(pages, "root", "/covey/clients").body)
         #expect(document["completeSince"]?.int64 == 500 && document["clients"]?.array?.count == 1)
+        pages.isAuthEnabled = { false }
+        #expect(ask(pages, "app", "/covey/clients").status == 200 && ask(pages, "app", method: "POST", "/covey/reconnect").status == 403)
         #expect(document["requester"]?.string == "10.0.0.1")
         let client = document["clients"]?.array?.first
         #expect(client?["address"]?.string == "fd00::9" && client?["ca"]?.string == "CN=old" && client?["open"]?.int64 == 1)

@@ -61,7 +61,7 @@ package struct Applications {
 
     /// Those of the last day that the record does not know. With external certificates, root may be an agent or an operator.
     private var unlisted: [AgentPB.SeenClient] {
-        let known = Set((record.issued + record.revoked).map(\.serial))
+        let known = Set((record.issued + record.revoked).map(\.serial) + view.agents.values.flatMap(\.certificates).map(\.serial))
         let isExternal = inventory.clientCA.externalDirectory != nil
         return seen.filter { $0.age < Self.day && !(isExternal && $0.name == "root") && !known.contains($0.serial) }
     }
@@ -418,6 +418,12 @@ package struct Applications {
             expiringCredentials + expiringConnections + unfetchedCertificates + unusedSuccessors + shrunkenEndpoints + connectorProblems
         found += missingUsers + distrustedCredentials + unconfirmedRevocations + survivingConnections + openPeerPorts
         found += sparesWithoutSharedNames + unknownEndpoints
+        if inventory.engine == .covey, inventory.clientCA.externalDirectory != nil, !seesClients,
+            view.members.values.contains(where: { $0.isHealthy && $0.isAuthenticationEnabled })
+        {
+            let text = "no client's expiry or loss is announced, because the members list their clients only for a client.crt named root"
+            found.append(Symptom(.applicationAccess, .healthy, "\(text). Give the hosts one: docs/how-to/use-your-own-ca.md"))
+        }
         // It cannot degrade the cluster, because nothing would show that the restarts have happened.
         if let end = record.formerClientCAEnds.first(where: { abs($0.bounded - now) < 30 * Self.day }) {
             found += record.applicationsThatKeepCAs.map {
