@@ -66,6 +66,9 @@ package struct Applications {
         return seen.filter { $0.age < Self.day && !(isExternal && $0.name == "root") && !known.contains($0.serial) }
     }
 
+    /// Their names. Without reports there may be any.
+    private var unlistedNames: [String] { seesClients ? unlisted.map(\.label) : ["any clients with certificates of your own"] }
+
     /// The newest credential of each application that the inventory does not list, and whose user therefore is only in the store.
     private var unmanaged: [Credential] {
         newest.filter { one in one.notAfter > now && !inventory.applications.contains { $0.name == one.application } }
@@ -263,7 +266,7 @@ package struct Applications {
         guard let directory = target.clientCA.externalDirectory, directory != inventory.clientCA.externalDirectory else { return [] }
         let text =
             "unless \(directory)/client-ca.crt has its CA, and it was RESTARTED with the CA of the new server certificates"
-        return (valid.map(holder) + unlisted.map(\.label) + (seesClients ? [] : ["other clients"])).map { ($0, text) }
+        return (valid.map(holder) + unlistedNames).map { ($0, text) }
     }
 
     /// An extra name that all voters have is a load balancer's, so a new voter needs it too.
@@ -368,7 +371,7 @@ package struct Applications {
             found.append(("the connectors of \(name)", "\(text): \(Remedy.connect(application: name))"))
         }
         if isNewIssuer {
-            for name in current.compactMap(\.application) + unlisted.map(\.label) {
+            for name in current.compactMap(\.application) + unlistedNames {
                 let rereadsCAs = inventory.applications.contains { $0.name == name && $0.kind == .patroni }
                 let condition = rereadsCAs ? "" : ", and it was RESTARTED since. Most clients read CAs only at their start"
                 found.append((name, "unless the CA file on each of its hosts has the new CA\(condition)"))
@@ -376,7 +379,7 @@ package struct Applications {
         }
         if isCADropped {
             let text = "unless it has loaded a certificate from a CA that stays. Most clients need a RESTART for that"
-            found += (current.filter(mayUsePredecessor).map(holder) + unlisted.map(\.label)).map { ($0, text) }
+            found += (current.filter(mayUsePredecessor).map(holder) + unlistedNames).map { ($0, text) }
         }
         return Self.losses(found)
     }
