@@ -848,6 +848,18 @@ def test_etcd_keeps_the_ca_of_its_certificates_after_it_has_got_only_the_new_bun
     assert "Append that CA" in cluster.operator.covey("certs", "renew", "--yes", code=3)
 
 
+@long
+def test_a_new_ca_and_a_new_name_can_come_together(env, directory):
+    old, new = create_ca(f"{directory}/old"), create_ca(f"{directory}/new")
+    cluster, put = with_own_client_ca(env, directory, old, voters=1)
+    put(new, old)
+    cluster.operator.edit("clientCA: ", "leaf: {extraSANs: {n1: [more.test]}}, clientCA: ")
+    cluster.operator.covey("apply", "--yes", code=4)
+    cluster.operator.covey("op", "abort")
+    cluster.operator.covey("certs", "renew", "--yes")
+    cluster.operator.wait_until_healthy(["n1"])
+
+
 def test_a_cluster_with_connectors_moves_to_the_users_own_ca(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app, own = Connected(cluster, "app"), create_ca(f"{directory}/own")

@@ -75,13 +75,15 @@ package enum CertificateKind: String, Sendable, CaseIterable {
     /// Why the certificate cannot be used on this host; nil if it can. `key` is nil if the key is on another machine.
     package func problem(
         _ chain: [Certificate], _ key: PrivateKey?, trusted: [Certificate], _ host: Inventory.Host,
-        _ inventory: Inventory, now: Int64
+        _ inventory: Inventory, now: Int64, checksNames: Bool = true
     ) -> String? {
         guard let leaf = chain.first else { return "is missing" }
         if let key, !leaf.belongs(to: key) { return "does not match its private key" }
         if leaf.notAfter <= now { return "has expired" }
         if leaf.notBefore > now { return "is not valid yet; check for clock skew" }
-        if let missing = names(host, inventory).first(where: { !leaf.isValid(forHost: $0) }) { return "is not valid for \(missing)" }
+        if checksNames, let missing = names(host, inventory).first(where: { !leaf.isValid(forHost: $0) }) {
+            return "is not valid for \(missing)"
+        }
         return CertificateChainVerifier.verificationError(chain, trusted: trusted, usages: usages, at: now)
     }
 }
