@@ -167,7 +167,12 @@ def test_the_cluster_gets_connectors_once_it_is_migrated(testbed, adopted):
     fleet.inventory.write_text(use_own_ca(text))
     assert "covey migrate --to covey" in fleet.operate("apply", "--yes", status=3)
     fleet.inventory.write_text(text)
+    [certificate] = fleet.directory.glob(".covey/*/client/client.crt")
+    fleet.inventory.write_text(use_own_ca(text).replace("/client-ca.", "/peer-ca."))
+    fleet.operate("apply", "--dry-run", status=3)
+    fleet.inventory.write_text(text)
     migrate(testbed, "covey")
+    assert certificate.read_text() == fleet.operator_certificate.read_text()
     # The agents' certificates are not named root, and are no clients.
     plan = fleet.operate("member", "replace", fleet.hosts[0].name, next(one.name for one in fleet.all_hosts if one not in fleet.hosts), "--dry-run")
     assert "do not report their clients" not in plan and "CUTS OFF h" not in plan

@@ -89,8 +89,13 @@ package struct ExternalOperatorCertificate {
         // Once no host has its unit any more, an adopted cluster is known only by the lack of that directory.
         let isAdopted = inventory.hosts.contains { $0.unit != nil } || !disk.mayExist(given)
         let isInPlace = isAdopted && disk.mayExist(place + "/client.crt")
-        let path = (isInPlace ? place : given) + "/client"
-        let ca = isInPlace ? place + "/ca.crt" : "\(given)/\(CARole.client.bundle)"
+        // Even a dry run with another mode replaces those files with Covey's, so a copy is kept for the way back.
+        let copy = place + "/external"
+        let hasCopy = isInPlace && disk.mayExist(copy + "/client.crt")
+        let isReplaced = hasCopy ? try disk.pki.certificates(place + "/client.crt")[0].clusterUID != nil : false
+        let source = isReplaced ? copy : isInPlace ? place : given
+        let path = source + "/client"
+        let ca = isInPlace ? source + "/ca.crt" : "\(given)/\(CARole.client.bundle)"
         bundle = try disk.pki.read(ca)
         let trusted = try Certificate.chain(pem: bundle, source: ca)
         let chain = try disk.pki.certificates(path + ".crt")
@@ -101,9 +106,11 @@ package struct ExternalOperatorCertificate {
                 what: path + ".crt",
                 reason: "\(problem); spec.tls.clientCA has mode external, so obtain a new operator certificate from your CA")
         }
-        try disk.pki.makeDirectories(place)
-        try disk.pki.write(bundle, to: place + "/ca.crt", mode: 0o644)
-        try disk.pki.write(try disk.pki.read(path + ".key"), to: place + "/client.key", mode: 0o600)
-        try disk.pki.write(try disk.pki.read(path + ".crt"), to: place + "/client.crt", mode: 0o644)
+        for directory in isInPlace ? [place, copy] : [place] {
+            try disk.pki.makeDirectories(directory)
+            try disk.pki.write(bundle, to: directory + "/ca.crt", mode: 0o644)
+            try disk.pki.write(try disk.pki.read(path + ".key"), to: directory + "/client.key", mode: 0o600)
+            try disk.pki.write(try disk.pki.read(path + ".crt"), to: directory + "/client.crt", mode: 0o644)
+        }
     }
 }

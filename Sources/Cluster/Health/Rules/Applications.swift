@@ -425,7 +425,8 @@ package struct Applications {
             view.members.values.contains(where: { $0.isHealthy && $0.isAuthenticationEnabled })
         {
             let text = "no client's expiry or loss is announced, because the members list their clients only for a client.crt named root"
-            found.append(Symptom(.applicationAccess, .healthy, "\(text). Give the hosts one: docs/how-to/use-your-own-ca.md"))
+            let advice = "On each host, first DELETE client.crt and client.key, which may be links to the server's. Then put one there"
+            found.append(Symptom(.applicationAccess, .healthy, "\(text) in \(inventory.clientCA.externalDirectory ?? ""). \(advice)"))
         }
         // It cannot degrade the cluster, because nothing would show that the restarts have happened.
         if let end = record.formerClientCAEnds.first(where: { abs($0.bounded - now) < 30 * Self.day }) {
