@@ -39,7 +39,7 @@ package enum CertificateKind: String, Sendable, CaseIterable {
         let usual = inventory.hosts.flatMap { [$0.name, $0.address, $0.peerAddress] } + loopbackNames
         let addresses = usual.compactMap(IPAddressText.parse)
         return certificate.dnsNames.map { $0.lowercased() }.filter { !usual.contains($0) }
-            + certificate.ipAddresses.filter { !addresses.contains($0) }.map(IPAddressText.format)
+            + certificate.ipAddresses.filter { !addresses.contains($0) && $0.contains { $0 != 0 } }.map(IPAddressText.format)
     }
 
     package func profile(_ host: Inventory.Host, _ inventory: Inventory, now: Int64) -> CertificateTemplate {

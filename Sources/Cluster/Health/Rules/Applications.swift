@@ -292,7 +292,8 @@ package struct Applications {
         }
         return target.voters.flatMap { host in
             let needed = inventory.voters.first { $0.name == host.name }.map(names) ?? sharedNames
-            let text = "the certificate of \(host.name) will lack that name. To avoid this, list it in spec.tls.leaf.extraSANs.\(host.name)"
+            let text =
+                "the certificate of \(host.name) will lack that name. List what clients use, for each host, in spec.tls.leaf.extraSANs"
             return needed.filter { $0 != host.address && target.extraNames[host.name]?.contains($0) != true }.map {
                 ("clients that connect to \($0)", text)
             }

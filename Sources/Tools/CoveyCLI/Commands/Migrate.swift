@@ -58,6 +58,7 @@ private struct MigrationPlan {
         try session.inventory.refuseToStop(ledger.members.map(\.name))
         try coordinator.checkFileIsCurrent(mayUndo: true)
         try coordinator.checkFileChanges(only: ["spec.server.engine"], view)
+        try coordinator.checking { try AdoptedCertificates.checkChange(of: view.record?.content, to: wanted, now: session.runtime.now) }
         let fit = try await Self.fit(wanted, session, ledger)
         if let obstacle = fit.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
         isIrreversible = fit.isIrreversible
