@@ -86,11 +86,11 @@ package struct ExternalOperatorCertificate {
         guard let given = inventory.clientCA.externalDirectory else { return nil }
         // For an adopted cluster, `covey adopt` has installed the files. If this machine is one of the hosts, the external directory
         // holds that host's certificate instead of the operator's.
-        // Once no host has its unit any more, an adopted cluster is known only by the lack of that directory.
-        let isAdopted = inventory.hosts.contains { $0.unit != nil } || !disk.mayExist(given)
-        let isInPlace = isAdopted && disk.mayExist(place + "/client.crt")
-        // Even a dry run with another mode replaces those files with Covey's, so a copy is kept for the way back.
+        // Even a dry run with another mode replaces those files with Covey's, so a copy is kept for the way back. It also shows that the
+        // cluster was adopted, once no host has its unit any more.
         let copy = place + "/external"
+        let isAdopted = inventory.hosts.contains { $0.unit != nil } || disk.mayExist(copy + "/client.crt")
+        let isInPlace = isAdopted && disk.mayExist(place + "/client.crt")
         let hasCopy = isInPlace && disk.mayExist(copy + "/client.crt")
         let isReplaced = hasCopy ? try disk.pki.certificates(place + "/client.crt")[0].clusterUID != nil : false
         let source = isReplaced ? copy : isInPlace ? place : given
