@@ -231,6 +231,12 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         }
     }
 
+    @Test func `a revocation list is not dropped`() {
+        var members = Self.three
+        members[0].process?.arguments = ["--client-crl-file=/etc/etcd/crl.der"]
+        #expect(AdoptionDraft("main", members).refusals.first?.hasPrefix("kv1 has --client-crl-file") == true)
+    }
+
     @Test func `a flag that an inventory cannot express is reported`() {
         var members = Self.three
         members[0].process?.arguments = ["--cipher-suites=TLS_AES_128_GCM_SHA256"]

@@ -253,6 +253,11 @@ package struct AdoptionDraft: Sendable, Equatable {
 
     private mutating func noteExtraFlags(_ member: Member) {
         let others = member.settings.filter { !Self.known.contains($0.key) }.keys.sorted()
+        for flag in others where flag.hasSuffix("crl-file") && member.settings[flag] != "" {
+            refusals.append(
+                "\(member.name) has --\(flag), and Covey would accept the certificates in that list again. Remove the flag once they have "
+                    + "expired, or their CA is replaced")
+        }
         guard !others.isEmpty else { return }
         remarks.append(
             "\(member.name) also has \(others.map { "--" + $0 }.joined(separator: ", ")). These flags apply only under its current "

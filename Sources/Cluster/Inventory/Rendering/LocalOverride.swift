@@ -49,6 +49,9 @@ package struct LocalOverride: Sendable, Equatable {
     private static func one(_ file: String, _ section: String, _ key: String, _ value: ParsedInventoryNode) throws(Refusal) -> LocalOverride
     {
         let name = section.isEmpty ? key : "\(section).\(key)"
+        if key.hasSuffix("crl-file") {
+            throw Refusal(description: "\(file):\(value.place.line): \(name) would replace Covey's own revocation list; delete it")
+        }
         if isReservedForInventory(section, key) {
             throw Refusal(
                 description: "\(file):\(value.place.line): \(name) affects the member's identity or addresses; set it in "
