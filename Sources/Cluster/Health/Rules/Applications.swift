@@ -262,7 +262,12 @@ package struct Applications {
     }
 
     /// The members take the files in a new directory at once, and this machine cannot see which CAs they contain.
+    /// In the other direction, any CA of the external bundle may have issued the present certificates.
     private func externalCA(_ target: Inventory) -> Reasons {
+        if inventory.clientCA.externalDirectory != nil, let path = target.clientCA.files?.certificate {
+            let text = "unless it has loaded the first CA in \(path), which issues the servers' certificates from now on"
+            return [("every client", text)]
+        }
         guard let directory = target.clientCA.externalDirectory, directory != inventory.clientCA.externalDirectory else { return [] }
         let text =
             "unless \(directory)/client-ca.crt has its CA, and it was RESTARTED with the CA of the new server certificates"
