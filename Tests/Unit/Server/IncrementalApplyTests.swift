@@ -17,13 +17,13 @@ import Testing
     private static let keys = ReplicaSettings().incrementalKeysMin + 3_000
 
     /// A member with many keys, and the call that deletes them all.
-    private func filled(_ loop: EventLoop, _ way: Deletion?) throws -> LoopbackMember {
+    private func filled(_ loop: EventLoop, _ way: Deletion?, keys: Int = keys) throws -> LoopbackMember {
         let one = try LoopbackMember(loop)
         var (grant, revoke) = (LeaseGrantRequest(), LeaseRevokeRequest())
         (grant.ttl, grant.id, revoke.id) = (1_000, 7, 7)
         one.call(RPC.Lease.leaseGrant, grant)
         one.then { member in
-            for number in 0..<Self.keys {
+            for number in 0..<keys {
                 let key: Bytes = [1, UInt8(number >> 16), UInt8(number >> 8 & 255), UInt8(number & 255)]
                 let message = PutRequest(key: key, value: [1], lease: way == .lease ? 7 : 0).encoded()
                 member.proposals.add(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
@@ -79,7 +79,8 @@ import Testing
     @Test(arguments: [false, true])
     func `keys below a new quota are counted incrementally`(inTransaction: Bool) throws {
         let loop = try EventLoop()
-        let one = try filled(loop, nil)
+        // Counting is fast, and on a busy machine a slice lasts five times as long as usual.
+        let one = try filled(loop, nil, keys: 6 * Self.keys)
         let member = one.member
         func rule(_ prefix: Bytes, _ limit: String) -> PutRequest {
             PutRequest(key: PrefixQuotas.rulePrefix + prefix, value: Bytes(limit.utf8))
