@@ -109,6 +109,7 @@ import Testing
 
         for (wrong, expected) in [
             ("name: other\n", "10-site.yaml:1: name affects the member's identity"), ("a: b: c\n", "10-site.yaml:1: "),
+            ("client-transport-security:\n  client-crl-file: /a\n", "would replace Covey's own revocation list"),
             ("- x\n", "settings are written as NAME: VALUE"),
         ] {
             try write(wrong, to: place)
