@@ -512,7 +512,7 @@ def test_a_connector_avoids_another_cluster_at_the_address_of_a_former_member(en
     app.serve()
     assert "production" in app.ctl("get", "where").stdout
     app.wait_for_members(cluster.n2)
-    assert "belongs to another cluster" in app.process.output
+    assert "has an unknown cluster ID" in app.process.output
 
 
 @long

@@ -160,7 +160,7 @@ final class ConnectorDaemon: ProxyRouting {
         case .success:
             selection.failed(member)
             proxy.disconnect(from: member)
-            lastProbeError = "\(member) belongs to another cluster"
+            lastProbeError = "\(member) has an unknown cluster ID, and no valid certificate of this cluster. It may belong to another one"
             if foreign.insert(member).inserted { log(lastProbeError) }
         // The probes of all of an application's connectors share a rate limit, and a refusal says nothing about the member.
         case .failure(.status(let status)) where status.message.hasPrefix("covey: too many requests"): break
