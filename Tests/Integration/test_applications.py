@@ -712,6 +712,110 @@ def test_a_move_to_external_certificates_is_announced(env, directory):
     assert "CUTS OFF hand: unless" in cluster.operator.covey("apply", code=3) and app.works("a")
 
 
+def with_external_certificates(env, directory, **options):
+    """Returns the cluster, a client, and a function that changes `spec.tls` to mode files with these CAs."""
+    def use(*bundle, roles=("client",), more=""):
+        own.certificate.write_text("".join(ca.certificate.read_text() for ca in bundle))
+        shutil.copy(bundle[0].key, own.key)
+        files = "{mode: files, certificate: %s, key: {file: %s}}" % (own.certificate, own.key)
+        cluster.operator.configure(
+            tls="{%s%s}" % (more, ", ".join(f"{role}CA: {files if role in roles else external}" for role in ("client", "peer"))))
+
+    old, external = create_ca(f"{directory}/old"), "{mode: external, directory: %s/pki}" % directory
+    own = Credentials.at(f"{directory}/own")
+    cluster = Deployment(env, directory, tls="{clientCA: %s, peerCA: %s}" % (external, external), **options)
+    for host, root in [(cluster.n1, ""), *((host, host.root) for host in cluster.voters)]:
+        given = pathlib.Path(f"{root}{directory}/pki")
+        given.mkdir(parents=True)
+        old.issue(given / "client", "/CN=root", days=365)
+        names = [f"DNS:{host.name}", "DNS:localhost", f"IP:{host.address}", "IP:127.0.0.1", "IP:::1"]
+        for name, role in (("server", "client"), ("peer", "peer")):
+            old.issue(given / name, "/CN=" + host.name, names, days=365)
+            shutil.copy(old.certificate, given / f"{role}-ca.crt")
+    cluster.bootstrap()
+    app = Client(cluster.binary, cluster.directory / "legacy")
+    leaf, trusted = old.issue(app.directory / "own", "/CN=legacy"), shutil.copy(old.certificate, app.directory)
+    app.settings = {
+        "ETCDCTL_ENDPOINTS": cluster.operator.client_variables()["ETCDCTL_ENDPOINTS"], "ETCDCTL_CACERT": trusted,
+        "ETCDCTL_CERT": leaf.certificate, "ETCDCTL_KEY": leaf.key}
+    return cluster, app, old, use
+
+
+def has_external_certificate(host, directory):
+    return (host.configuration / "tls/server.crt").read_text() == pathlib.Path(f"{host.root}{directory}/pki/server.crt").read_text()
+
+
+def test_one_apply_replaces_external_certificates_with_those_of_a_new_ca(env, directory):
+    cluster, legacy, old, use = with_external_certificates(env, directory)
+    operator, new = cluster.operator, create_ca(f"{directory}/new")
+    use(new)
+    assert "Append that file" in operator.covey("apply", "--yes", code=3)
+    use(new, old, roles=("client", "peer"), more="leaf: {extraSANs: {n1: [more.test]}}, ")
+    assert "one after the other" in operator.covey("member", "replace", "n1", "n4", "--yes", code=3)
+    assert "CUTS OFF clients that do not trust the first CA" in operator.covey("apply", code=3) and legacy.works("a")
+    legacy.files()[0].write_text(old.certificate.read_text() + new.certificate.read_text())
+    operator.covey("apply", "--yes")
+    assert legacy.works("a") and "Nothing to do" in operator.covey("apply")
+    legacy.files()[0].write_text(new.certificate.read_text())
+    assert legacy.works("a")
+    app = Connected(cluster, "app")
+    admit(cluster, app)
+    assert app.works("a")
+    operator.wait_until_healthy(["n1", "n2", "n3"])
+
+
+@long
+@pytest.mark.parametrize("way", ["abort", "resume"])
+def test_an_interrupted_takeover_of_external_certificates_ends_in_one_mode(env, directory, way):
+    cluster, legacy, old, use = with_external_certificates(env, directory)
+    operator, before = cluster.operator, cluster.operator.file.read_text()
+    use(old, roles=("client", "peer"))
+    cluster.n2.kill()
+    assert "agent on n2 is unreachable" in operator.covey("apply", "--yes", code=3)
+    cluster.n2.start(crash_at="certificates/intent")
+    operator.covey("apply", "--yes", code=4)
+    cluster.n2.start()
+    assert not has_external_certificate(cluster.n1, directory) and legacy.works("a")
+    operator.covey("op", way, "--yes")
+    if way == "abort":
+        operator.file.write_text(before)
+    until(lambda: all(has_external_certificate(host, directory) == (way == "abort") for host in cluster.voters), "the modes are mixed")
+    operator.wait_until_healthy(["n1", "n2", "n3"])
+    assert legacy.works("a") and "Nothing to do" in operator.covey("apply")
+
+
+@long
+def test_a_ca_without_intermediates_takes_external_certificates_over(env, directory):
+    cluster, legacy, old, use = with_external_certificates(env, directory, voters=1)
+    issuing = Credentials.at(f"{directory}/issuing")
+    openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "760", "-subj", "/CN=issuing",
+            "-keyout", issuing.key, "-out", issuing.certificate, "-CA", old.certificate, "-CAkey", old.key,
+            "-addext", "basicConstraints=critical,CA:TRUE,pathlen:0")
+    use(issuing, old)
+    assert "spec.tls.renewal: operator" in cluster.operator.covey("apply", "--yes", code=3)
+    use(issuing, old, more="renewal: operator, ")
+    cluster.operator.covey("apply", "--yes")
+    legacy.files()[0].write_text(issuing.certificate.read_text() + old.certificate.read_text())
+    assert legacy.works("a") and not has_external_certificate(cluster.n1, directory)
+    cluster.operator.wait_until_healthy(["n1"])
+
+
+@long
+def test_etcd_keeps_its_external_certificates_until_it_has_loaded_the_new_ca(env, directory):
+    cluster, legacy, old, use = with_external_certificates(env, directory, voters=1, server=server_setting(env, "etcd35"))
+    operator, new = cluster.operator, create_ca(f"{directory}/new")
+    use(new, old)
+    assert "reads CAs only at its start" in operator.covey("apply", "--yes", code=3)
+    both = old.certificate.read_text() + new.certificate.read_text()
+    for path in (pathlib.Path(f"{cluster.n1.root}{directory}/pki/client-ca.crt"), legacy.files()[0]):
+        path.write_text(both)
+    until(lambda: "has not loaded" in operator.covey("apply", "--yes", code=3), "the new bundle is not noticed")
+    operator.covey("restart", "--yes", "--soak=0s")
+    operator.covey("apply", "--yes")
+    assert legacy.works("a") and not has_external_certificate(cluster.n1, directory)
+    operator.wait_until_healthy(["n1"])
+
+
 @long
 def test_an_eviction_that_rotates_the_cas_names_the_applications(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
@@ -854,9 +958,9 @@ def test_a_new_ca_and_a_new_name_can_come_together(env, directory):
     cluster, put = with_own_client_ca(env, directory, old, voters=1)
     put(new, old)
     cluster.operator.edit("clientCA: ", "leaf: {extraSANs: {n1: [more.test]}}, clientCA: ")
-    cluster.operator.covey("apply", "--yes", code=4)
-    cluster.operator.covey("op", "abort")
+    assert "covey certs renew" in cluster.operator.covey("apply", "--yes", code=3)
     cluster.operator.covey("certs", "renew", "--yes")
+    cluster.operator.covey("apply", "--yes")
     cluster.operator.wait_until_healthy(["n1"])
 
 

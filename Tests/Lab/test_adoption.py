@@ -182,9 +182,8 @@ def test_the_cluster_gets_connectors_once_it_is_migrated(testbed, adopted):
     names = json.dumps({host.name: [LOAD_BALANCER] for host in fleet.hosts})
     fleet.inventory.write_text(fleet.inventory.read_text().replace(own, f"{own}\n    leaf: {{extraSANs: {names}}}"))
     plan = fleet.operate("apply", status=3)
-    assert "unless it has loaded the first CA" in plan and LOAD_BALANCER not in plan.partition("CUTS OFF")[2]
+    assert "clients that do not trust the first CA" in plan and LOAD_BALANCER not in plan.partition("CUTS OFF")[2]
     fleet.operate("apply", "--yes")
-    fleet.operate("certs", "renew")
     fleet.wait_status_healthy()
     host = fleet.hosts[0]
     entry = json.loads(host.text("covey", "connect", "shop", host.address, "-o", "json"))

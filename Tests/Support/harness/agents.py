@@ -295,11 +295,11 @@ class Credentials:
         """Returns the `serial`, `issuer` or `subject` of the certificate."""
         return openssl("x509", "-in", self.certificate, "-noout", "-" + name).strip().partition("=")[2]
 
-    def issue(self, stem, subject, names=()):
+    def issue(self, stem, subject, names=(), days=1):
         """Signs a certificate with any subject and alternative names, whether or not these credentials are entitled to."""
         leaf = Credentials.at(stem)
         openssl(
-            "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "1", "-subj", subject,
+            "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", str(days), "-subj", subject,
             "-CA", self.certificate, "-CAkey", self.key, "-keyout", leaf.key, "-out", leaf.certificate,
             "-addext", "basicConstraints=CA:FALSE", "-addext", "extendedKeyUsage=serverAuth,clientAuth",
             *(["-addext", "subjectAltName=" + ",".join(names)] if names else []))

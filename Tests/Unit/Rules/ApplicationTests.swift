@@ -60,7 +60,7 @@ import Testing
         let partly = try Fixture.document([1, 4, 5]).inventory
         let wholly = try Fixture.document([4, 5, 6]).inventory
         #expect(known.losses(under: partly).isEmpty && known.notes(under: partly).first?.hasPrefix("app keeps 1 of its 3") == true)
-        #expect(known.notes(under: partly).last?.hasPrefix("kv3 has no whole day's list") == true)
+        #expect(known.notes(under: partly).last?.hasPrefix("kv3 has run for less than a day") == true)
         #expect(known.losses(under: wholly).map(\.key) == ["cut off app"])
         #expect(try applications(credential(daysLeft: -1)).losses(under: wholly).isEmpty)
     }

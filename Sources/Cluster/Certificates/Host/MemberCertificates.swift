@@ -211,7 +211,9 @@ package final class MemberCertificates {
         #endif
         let own = leaves.filter(\.renewsItself)
         let due = own.filter { $0.problem != nil || machine.now >= $0.begins }
-        let arrived = leaves.filter(\.hasExternalUpdate)
+        // An operation that takes the certificates over must not be undone behind its back.
+        let takenOver = CARole.takenOver(by: record.target.inventory, from: record)
+        let arrived = leaves.filter { $0.hasExternalUpdate && !takenOver.contains($0.kind.ca) }
         if due.isEmpty && arrived.isEmpty { failure = nil }
         // The clock may have been set back since the failure.
         if let failure, abs(machine.now - failure.time) < max(20, min(300, rules.lifetime / 50)) { return [] }

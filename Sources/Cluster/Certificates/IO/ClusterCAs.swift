@@ -244,15 +244,18 @@ package struct ClusterCAs: Sendable {
         return try issue(kind.profile(host, inventory ?? self.inventory, now: now), CAKind(kind.ca), request, owner: host.name)
     }
 
+    func checkAllowsIntermediates(_ role: CARole) throws(PKIError) {
+        guard let root = current[CAKind(role)], root.pathLength == 0 else { return }
+        throw .library(what: root.subject, reason: "does not allow intermediate CAs (pathlen 0); set spec.tls.renewal: operator")
+    }
+
     /// Issues a CA that can certify only the host's own names, cannot issue further CAs, and expires with the root.
     package func issueIntermediateCA(
         _ role: CARole, _ host: Inventory.Host, _ pem: [UInt8], inventory: Inventory? = nil
     ) throws(PKIError) -> Certificate {
         let (inventory, request) = (inventory ?? self.inventory, try request(pem, commonName: host.name, of: host.name))
         let root = try issuer(CAKind(role)).certificate
-        guard root.pathLength != 0 else {
-            throw .library(what: root.subject, reason: "does not allow intermediate CAs (pathlen 0); set spec.tls.renewal: operator")
-        }
+        try checkAllowsIntermediates(role)
         // CA rotation recognizes the root by the intermediate's name.
         let name = role.settings(inventory).files == nil ? root.commonName : "\(inventory.name) \(role.rawValue) CA"
         var profile = CertificateTemplate(

@@ -72,6 +72,10 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         }
     }
 
+    package func checkAllowsIntermediates(_ role: CARole) throws(OperationError) {
+        do throws(PKIError) { try cas.checkAllowsIntermediates(role) } catch { throw OperationError(.refused, text: "CERT: \(error)") }
+    }
+
     package func bundle(_ role: CARole) -> [UInt8] { cas.bundle(CAKind(role)) }
 
     package func fingerprint(_ role: CARole) -> String? { cas.localCA(CAKind(role)).map { Hexadecimal.encode($0.certificate.fingerprint) } }

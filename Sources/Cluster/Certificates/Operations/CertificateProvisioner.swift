@@ -23,18 +23,30 @@ package struct CertificateProvisioner: Sendable {
             if let refusal = clockRefusal(of: host, view, environment) { throw refusal }
         }
         let revoked = try environment.certificates?.revoked() ?? []
-        let pending = appliesOwnCAs ? .none : try PendingOwnCAs(inventory, view, environment)
+        let pending = appliesOwnCAs ? .none : try pendingOwnCAs(inventory, view, environment)
         let missing = missingIntermediates(hosts, inventory, view, view.record?.content, alsoRevoked: revoked, pending, environment)
         guard let host = inventory.renewsOnHosts ? missing.first?.host : hosts.first else { return }
-        _ = try issuer(for: host, inventory, view, environment)
+        // A renewal is possible only for the CA files of the inventory in effect.
+        if let current = view.record?.inventory.inventory {
+            try pending.checkCanIssue(missing.map(\.role).filter { $0.settings(current) != $0.settings(inventory) })
+        }
+        let issuer = try issuer(for: host, inventory, view, environment)
         try pending.checkCanIssue(inventory.renewsOnHosts ? missing.map(\.role) : CARole.allCases)
+        if inventory.renewsOnHosts { for role in missing.map(\.role) { try issuer.checkAllowsIntermediates(role) } }
+    }
+
+    /// The plan of a takeover names what its CAs do to applications.
+    private static func pendingOwnCAs(_ inventory: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError)
+        -> PendingOwnCAs
+    {
+        try PendingOwnCAs(inventory, view, environment).without(CARole.takenOver(by: inventory, from: view.record?.content))
     }
 
     /// The plans of renewals and recoveries name what the changes do to applications.
     private func pendingOwnCAs(_ view: ClusterView) throws(OperationError) -> PendingOwnCAs {
         let open = operation.record.openOperation
         return open?.kind == CertificateRenewal.kind || open?.isRecovery == true
-            ? .none : try PendingOwnCAs(inventory, view, operation.environment)
+            ? .none : try Self.pendingOwnCAs(inventory, view, operation.environment)
     }
 
     /// Whether the host cannot get its certificates without the key of a CA.
@@ -245,7 +257,8 @@ package struct CertificateProvisioner: Sendable {
         try environment.checkOwnClock(view)
         // A recovery gives every member the CAs of this machine, which are never ones that the record lists as replaced.
         if view.ledger?.isClosed == true, view.record?.openOperation?.isRecovery == true { return issuer }
-        guard let role = untrustedCAs(of: issuer, inventory, view).first else { return issuer }
+        let takenOver = CARole.takenOver(by: inventory, from: view.record?.content)
+        guard let role = untrustedCAs(of: issuer, inventory, view).first(where: { !takenOver.contains($0) }) else { return issuer }
         let what =
             "CERT: the members of \(inventory.name) do not trust the \(role.rawValue) CA on this machine "
             + "(sha256:\(issuer.fingerprint(role)?.prefix(16) ?? "")...). Use the machine that has the cluster's current CAs.\n"

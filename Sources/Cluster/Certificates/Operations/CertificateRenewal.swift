@@ -64,18 +64,22 @@ package struct CertificateRenewal: Procedure {
     {
         for role in CARole.allCases where role.settings(inventory).files != nil {
             guard let own = coordinator.environment.certificates?.fingerprint(role) else { continue }
-            let switching = VoterBundles(role, view).digests.filter { $0.value.dropFirst().contains(own) }.keys
+            let switching = VoterBundles(role, view).digests.filter { $0.value.count > 1 && $0.value.contains(own) }.keys
             // A host whose certificates are invalid cannot probe its port.
             for host in switching.sorted() where CertificateProvisioner.hasValidCertificates(host, view) {
-                let request = AgentPB.GetTrustedCAsRequest(role: role.rawValue)
-                let cas: AgentPB.TrustedCAs = try await coordinator.agents.call(host, RPC.Agent.getTrustedCAs, request)
-                guard let name = zip(cas.trustedFingerprints, cas.trusts?.names ?? []).first(where: { $0.0 == own })?.1,
-                    let accepted = cas.accepts?.names, !accepted.isEmpty, !accepted.contains(name)
-                else { continue }
-                throw OperationError(
-                    .refused, text: "CERT: etcd on \(host) has not loaded the CA \(name) yet. First run: \(Remedy.restart(host: nil))")
+                try await checkEtcdHasLoaded(own, role, on: host, coordinator)
             }
         }
+    }
+
+    static func checkEtcdHasLoaded(_ ca: String, _ role: CARole, on host: String, _ coordinator: Coordinator) async throws(OperationError) {
+        let request = AgentPB.GetTrustedCAsRequest(role: role.rawValue)
+        let cas: AgentPB.TrustedCAs = try await coordinator.agents.call(host, RPC.Agent.getTrustedCAs, request)
+        guard let name = zip(cas.trustedFingerprints, cas.trusts?.names ?? []).first(where: { $0.0 == ca })?.1,
+            let accepted = cas.accepts?.names, !accepted.isEmpty, !accepted.contains(name)
+        else { return }
+        throw OperationError(
+            .refused, text: "CERT: etcd on \(host) has not loaded the CA \(name) yet. First run: \(Remedy.restart(host: nil))")
     }
 
     /// Only in mode `files` does a renewal give members another bundle, so the user's CAs must have left it before the mode changes.

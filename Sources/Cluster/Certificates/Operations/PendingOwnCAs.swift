@@ -23,8 +23,15 @@ package struct PendingOwnCAs: Sendable {
             paths[role] = path
             let renew = Remedy.renewCertificates(host: bundles.count == record.activeMembership?.voters.count ? nil : bundles.keys.min())
             let isListed = role.settings(record.inventory.inventory) == role.settings(inventory)
-            advice = "Undo the change of that file, or first \(isListed ? "" : "apply only the change of spec.tls, and ")run: \(renew)"
+            advice =
+                "Undo the change of that file, or first \(isListed ? "" : "apply only the change of spec.tls.\(role.rawValue)CA, and ")run: \(renew)"
         }
+    }
+
+    func without(_ roles: [CARole]) -> PendingOwnCAs {
+        var rest = self
+        for role in roles { rest.paths[role] = nil }
+        return rest
     }
 
     func checkCanIssue(_ roles: [CARole]) throws(OperationError) {

@@ -151,6 +151,8 @@ package protocol CertificateIssuer: Sendable {
     func isCurrent(_ intermediate: AgentPB.CertificateState, _ role: CARole) -> Bool
     /// Refuses an inventory that takes its CAs from other places than this machine's inventory file does.
     func checkHasCAs(of inventory: Inventory) throws(OperationError)
+    /// Refuses a CA whose path length forbids the hosts' intermediate CAs.
+    func checkAllowsIntermediates(_ role: CARole) throws(OperationError)
     /// The CAs that members must trust, in PEM form.
     func bundle(_ role: CARole) -> [UInt8]
     /// The SHA-256 of the issuing CA's certificate; nil if its key is not on this machine.

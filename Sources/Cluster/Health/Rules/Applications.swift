@@ -265,8 +265,8 @@ package struct Applications {
     /// In the other direction, any CA of the external bundle may have issued the present certificates.
     private func externalCA(_ target: Inventory) -> Reasons {
         if inventory.clientCA.externalDirectory != nil, let path = target.clientCA.files?.certificate {
-            let text = "unless it has loaded the first CA in \(path), which issues the servers' certificates from now on"
-            return [("every client", text)]
+            let text = "the servers' certificates will come from it. If it is new to them, add it to their CA files and RESTART them first"
+            return [("clients that do not trust the first CA in \(path)", text)]
         }
         guard let directory = target.clientCA.externalDirectory, directory != inventory.clientCA.externalDirectory else { return [] }
         let text =
@@ -410,7 +410,9 @@ package struct Applications {
         // A member forgets its clients when it restarts.
         let young = inventory.voters.filter { !after.contains($0.clientURL) && reports[$0.name]?.knownSeconds ?? 0 < Self.day }
         return shrinking
-            + young.map { "\($0.name) has no whole day's list of its clients, so one with a certificate of your own may be unnamed" }
+            + young.map {
+                "\($0.name) has run for less than a day, so it may not have seen every client that has a certificate of your own"
+            }
     }
 
     /// For the plan of a restore; empty if all known applications are in the inventory.
@@ -431,7 +433,8 @@ package struct Applications {
             view.members.values.contains(where: { $0.isHealthy && $0.isAuthenticationEnabled })
         {
             let text = "no client's expiry or loss is announced, because the members list their clients only for a client.crt named root"
-            let advice = "On each host, first DELETE client.crt and client.key, which may be links to the server's. Then put one there"
+            let advice =
+                "On each host, first DELETE client.crt and client.key, which may be links to the server's. Then copy such a pair there"
             found.append(Symptom(.applicationAccess, .healthy, "\(text) in \(inventory.clientCA.externalDirectory ?? ""). \(advice)"))
         }
         // It cannot degrade the cluster, because nothing would show that the restarts have happened.

@@ -261,7 +261,10 @@ package final class ApplyProcedure: Procedure {
             try await coordinator.checkCanMove(plan.moving, target.inventory, view)
         }
         if !isResuming { try await coordinator.checkBackupTargetsAreFree(target, view, isDryRun: isDryRun) }
+        try await CertificateTakeover.check(target.inventory, view, coordinator)
         try CertificateProvisioner.checkCanProvision(plan.joining + plan.moving, target.inventory, view, coordinator.environment)
+        let repaired = plan.steps.compactMap { if case .repair(let name, let how) = $0.action, how.certificates { name } else { nil } }
+        if !repaired.isEmpty { try CertificateProvisioner.checkCanProvision(repaired, target.inventory, view, coordinator.environment) }
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
             try target.inventory.refuseToStop(context.leaving)
             let term = try await SafetyChecker(coordinator).run(context, options.overrides, view).term
@@ -373,6 +376,8 @@ package final class ApplyProcedure: Procedure {
         case .move(let name):
             let soak = Phase.unlisted { try await operation.runtime.pause(operation.environment.soak, before: "the next move") }
             return phase { try await members.move(name) } + (name == plan.moving.last ? [] : [soak])
+        case .takeOverCertificates:
+            return CertificateTakeover(operation).phases
         case .publish:
             return phase { try await hosts.publish() }
         case .repair(let name, let repair):

@@ -35,6 +35,8 @@ package struct ChangePlan: Sendable, Equatable {
         case remove(String, id: UInt64, isDead: Bool)
         /// Gives a member its host's new address.
         case move(String)
+        /// Replaces the external certificates of all members with ones that Covey issues.
+        case takeOverCertificates
         /// Puts the inventory into effect, and rewrites every host's files.
         case publish
         case repair(String, HostRepair)
@@ -58,6 +60,7 @@ package struct ChangePlan: Sendable, Equatable {
             case .add(let name): "add \(name): learner, sync, promote"
             case .remove(let name, _, let isDead): "remove \(name)\(isDead ? " (dead)" : "")"
             case .move(let name): "move \(name) to its new address"
+            case .takeOverCertificates: "replace the external certificates on every member"
             case .publish: "put the inventory into effect on every host"
             case .repair(let name, let repair): "repair \(name): \(repair.summary)"
             case .roll(let name, let release): "restart \(name) into \(release)"

@@ -52,6 +52,7 @@ package struct ChangePlanner {
     private var healthy: [UInt64] = []
 
     private var inventory: Inventory { desired.inventory }
+    private var takesOverCertificates: Bool { !CARole.takenOver(by: inventory, from: view.record?.content).isEmpty }
     private var tolerance: Int { healthy.count - (voters.count / 2 + 1) }
 
     package static func plan(_ desired: DesiredState, _ view: ClusterView) throws(Refusal) -> ChangePlan {
@@ -79,7 +80,7 @@ package struct ChangePlanner {
         guard let applications = Applications(view, now: desired.now), plan.kind != .repair else { return }
         let first = plan.steps.firstIndex { step in
             switch step.action {
-            case .remove, .move, .configureApplications, .enableAuthentication, .publish: true
+            case .remove, .move, .takeOverCertificates, .configureApplications, .enableAuthentication, .publish: true
             default: false
             }
         }
@@ -303,8 +304,15 @@ package struct ChangePlanner {
                 "QUORUM", "all reachable members have new addresses, so they cannot find each other",
                 "Recreate the cluster from the most recent data, which loses nothing if every host is reachable", .recover)
         }
-        // A stopped member runs no release, so it would be restarted into the inventory's, which needs a quorum.
-        if changesMembers || !moving.isEmpty || tolerance < 0 && desired.release != nil {
+        if takesOverCertificates {
+            guard !changesMembers, moving.isEmpty else {
+                throw Refusal(
+                    "CERT", "mode external cannot be left in a plan that also changes members",
+                    "Apply the changes of spec.tls and of the members one after the other.")
+            }
+            append(.takeOverCertificates)
+            // A stopped member runs no release, so it would be restarted into the inventory's, which needs a quorum.
+        } else if changesMembers || !moving.isEmpty || tolerance < 0 && desired.release != nil {
             planRepairs(needed.filter { !moving.contains($0) })
             // Without a quorum, the members that have moved are needed, too.
             if listed == nil, changesMembers || !plan.steps.isEmpty { for member in moving { try planMove(member) } }
@@ -320,7 +328,7 @@ package struct ChangePlanner {
         // A member that the quorum depends on is restarted only after the dead ones have been replaced.
         let deferred = moving.filter { changesMembers && tolerance == 0 && voters.count > 2 && healthy.contains($0.memberID) }
         for member in moving where !deferred.contains(member) { try planMove(member) }
-        if !plan.steps.isEmpty { plan.kind = .change }
+        if plan.steps.contains(where: { $0.action != .takeOverCertificates }) { plan.kind = .change }
         if changesMembers {
             try checkCount()
             try checkQuorum(membership, remaining, hasList: listed != nil)
@@ -367,7 +375,7 @@ package struct ChangePlanner {
         // The host of an unfinished addition reports no differences.
         if view.ledger?.member(named: name)?.wasStarted == false { return .init(unit: view.agents[name]?.isRunning == false) }
         let kinds = (view.agents[name]?.differences ?? []).filter(\.remedy.isEmpty).map(\.kind)
-        return .init(certificates: kinds.contains(.certificate), unit: kinds.contains(.unit))
+        return .init(certificates: kinds.contains(.certificate) && !takesOverCertificates, unit: kinds.contains(.unit))
     }
 
     private func checkQuorum(_ membership: Ledger, _ remaining: [Ledger.Member], hasList: Bool) throws(Refusal) {
