@@ -107,6 +107,15 @@ import Testing
         #expect(known.losses(ifIssuedBy: "new", trusting: ["new"]).map(\.key) == ["cut off app"])
     }
 
+    @Test(arguments: [false, true])
+    func `a member's certificate is an application's too if it has come through the gateway`(usesGateway: Bool) throws {
+        var view = try Fixture.view(of: Fixture.record { _ in })
+        view.agents["kv1"]?.certificates = [.init(name: "client", serial: "1")]
+        view.members["kv1"]?.clients = .init(knownSeconds: 3_600, entries: [.init(serial: "1", name: "kv1", usesGateway: usesGateway)])
+        let known = try #require(Applications(view, now: Fixture.now))
+        #expect(try known.losses(under: Fixture.document([2, 3, 4]).inventory).count == (usesGateway ? 1 : 0))
+    }
+
     @Test func `a later certificate does not hide the endpoints of an earlier one`() throws {
         let known = try applications(credential(knowing: [1]), credential(serial: "2"))
         #expect(known.symptoms.map(\.level) == [.degraded] && known.dependingOn("kv1", missing: []) == ["app"])

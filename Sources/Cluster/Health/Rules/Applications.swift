@@ -61,9 +61,14 @@ package struct Applications {
 
     /// Those of the last day that the record does not know. With external certificates, root may be an agent or an operator.
     private var unlisted: [AgentPB.SeenClient] {
-        let known = Set((record.issued + record.revoked).map(\.serial) + view.agents.values.flatMap(\.certificates).map(\.serial))
+        let known = Set((record.issued + record.revoked).map(\.serial))
+        let ofHosts = Set(view.agents.values.flatMap(\.certificates).map(\.serial))
         let isExternal = inventory.clientCA.externalDirectory != nil
-        return seen.filter { $0.age < Self.day && !(isExternal && $0.name == "root") && !known.contains($0.serial) }
+        return seen.filter { client in
+            // Patroni often borrows the certificate of the member on its host. An agent never uses the gateway.
+            let isAgent = isExternal && client.name == "root" || ofHosts.contains(client.serial) && !client.usesGateway
+            return client.age < Self.day && !isAgent && !known.contains(client.serial)
+        }
     }
 
     /// Their names. Without reports there may be any.
