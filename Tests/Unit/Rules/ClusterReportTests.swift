@@ -178,6 +178,16 @@ import Testing
         #expect(report.drift.contains { $0.contains("m4 (https://10.0.0.4:2380)") })
     }
 
+    @Test func `two hosts that a recovery has lost are removed together`() throws {
+        let inventory = try inventory(Self.spare)
+        var evidence = ClusterReport.Observations(unreachableAgents: ["m2", "m3"])
+        evidence.ledger = Ledger(
+            cluster: "t", state: .active, token: "t-1", generation: 1, digest: inventory.digest,
+            members: [.init(name: "m1", peerURL: "https://10.0.0.1:2380", wasStarted: true)])
+        let text = ClusterReport(inventory, evidence, ["m1": Self.leading]).text
+        #expect(text.contains("covey member remove m2 m3") && !text.contains("covey member replace"), "\(text)")
+    }
+
     @Test func `the state is unknown if nothing is reachable`() throws {
         let inventory = try inventory(Self.spare)
         let evidence = ClusterReport.Observations(unreachableAgents: ["m1", "m2", "m3"])

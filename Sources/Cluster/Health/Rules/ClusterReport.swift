@@ -357,11 +357,12 @@ package struct ClusterReport: Sendable, Equatable {
         let unused = rows.filter { !$0.isMember }.map(\.host)
         let isReachable = { (host: Inventory.Host) in !evidence.unreachableAgents.contains(host.name) }
         // An open operation may be replacing that very host.
-        guard !evidence.hasOpenOperation, let absent = unused.first(where: { $0.role == .voter && !isReachable($0) }) else {
-            return [.apply]
-        }
+        let lost = unused.filter { $0.role == .voter && !isReachable($0) }
+        guard !evidence.hasOpenOperation, let absent = lost.first else { return [.apply] }
         let spare = unused.first { $0.role != .voter && isReachable($0) && !evidence.evicted.contains($0.name) }
-        let otherwise = spare.map { Remedy.replace(host: absent.name, with: $0.name) } ?? .remove(hosts: [absent.name])
+        // A replacement also adds the other absent voters, and is refused while one of them is unreachable.
+        let replacement = spare.flatMap { lost.count == 1 ? Remedy.replace(host: absent.name, with: $0.name) : nil }
+        let otherwise = replacement ?? .remove(hosts: lost.map(\.name))
         return [.startAgent(host: absent.name, unit: absent.instance.unit), otherwise]
     }
 
