@@ -181,6 +181,7 @@ import Testing
     @Test func `two hosts that a recovery has lost are removed together`() throws {
         let inventory = try inventory(Self.spare)
         var evidence = ClusterReport.Observations(unreachableAgents: ["m2", "m3"])
+        evidence.votersInEffect = 3
         evidence.ledger = Ledger(
             cluster: "t", state: .active, token: "t-1", generation: 1, digest: inventory.digest,
             members: [.init(name: "m1", peerURL: "https://10.0.0.1:2380", wasStarted: true)])

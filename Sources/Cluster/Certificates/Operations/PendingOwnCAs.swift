@@ -23,8 +23,8 @@ package struct PendingOwnCAs: Sendable {
             paths[role] = path
             let renew = Remedy.renewCertificates(host: bundles.count == record.activeMembership?.voters.count ? nil : bundles.keys.min())
             let isListed = role.settings(record.inventory.inventory) == role.settings(inventory)
-            advice =
-                "Undo the change of that file, or first \(isListed ? "" : "apply only the change of spec.tls.\(role.rawValue)CA, and ")run: \(renew)"
+            let first = isListed ? "" : "apply only the change of spec.tls.\(role.rawValue)CA, and "
+            advice = "Undo the change of that file, or first \(first)run: \(renew)"
         }
     }
 

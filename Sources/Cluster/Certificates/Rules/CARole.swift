@@ -1,7 +1,6 @@
 // The roles of a cluster's CAs. Each member's host holds an intermediate CA for the client and peer roles, constrained to the host's own
 // names, and issues its own certificates. The agent CA has no intermediates, so no host can pose as another host or as an operator.
 
-import AgentProtocol
 import Inventory
 
 package enum CARole: String, Sendable, CaseIterable {
@@ -17,12 +16,6 @@ package enum CARole: String, Sendable, CaseIterable {
     /// The roles whose certificates Covey issues.
     package static func issuedByCovey(_ inventory: Inventory) -> [CARole] {
         inUse(inventory).filter { $0.settings(inventory).externalDirectory == nil }
-    }
-
-    /// The roles whose certificates were external, and are issued by Covey under `target`.
-    package static func takenOver(by target: Inventory, from record: ClusterRecord?) -> [CARole] {
-        guard let record, record.activeMembership != nil else { return [] }
-        return issuedByCovey(target).filter { $0.settings(record.inventory.inventory).externalDirectory != nil }
     }
 
     /// The file name of the CA bundle in a certificate directory.

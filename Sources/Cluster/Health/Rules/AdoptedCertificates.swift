@@ -31,3 +31,11 @@ package enum AdoptedCertificates {
         }
     }
 }
+
+extension CARole {
+    /// The roles whose certificates were external, and are issued by Covey under `target`.
+    package static func takenOver(by target: Inventory, from record: ClusterRecord?) -> [CARole] {
+        guard let record, record.activeMembership != nil else { return [] }
+        return issuedByCovey(target).filter { $0.settings(record.inventory.inventory).externalDirectory != nil }
+    }
+}
