@@ -712,7 +712,7 @@ def test_a_move_to_external_certificates_is_announced(env, directory):
     assert "CUTS OFF hand: unless" in cluster.operator.covey("apply", code=3) and app.works("a")
 
 
-def with_external_certificates(env, directory, **options):
+def with_external_certificates(env, directory, old=None, **options):
     """Returns the cluster, a client, and a function that changes `spec.tls` to mode files with these CAs."""
     def use(*bundle, roles=("client",), more=""):
         own.certificate.write_text("".join(ca.certificate.read_text() for ca in bundle))
@@ -721,7 +721,7 @@ def with_external_certificates(env, directory, **options):
         cluster.operator.configure(
             tls="{%s%s}" % (more, ", ".join(f"{role}CA: {files if role in roles else external}" for role in ("client", "peer"))))
 
-    old, external = create_ca(f"{directory}/old"), "{mode: external, directory: %s/pki}" % directory
+    old, external = old or create_ca(f"{directory}/old"), "{mode: external, directory: %s/pki}" % directory
     own = Credentials.at(f"{directory}/own")
     cluster = Deployment(env, directory, tls="{clientCA: %s, peerCA: %s}" % (external, external), **options)
     for host, root in [(cluster.n1, ""), *((host, host.root) for host in cluster.voters)]:
@@ -785,18 +785,23 @@ def test_an_interrupted_takeover_of_external_certificates_ends_in_one_mode(env, 
 
 
 @long
-def test_a_ca_without_intermediates_takes_external_certificates_over(env, directory):
-    cluster, legacy, old, use = with_external_certificates(env, directory, voters=1)
+@pytest.mark.parametrize("limited", [None, "root", "issuing"])
+def test_clients_that_trust_only_the_root_accept_the_certificates_of_an_issuing_ca(env, directory, limited):
+    constraints = "basicConstraints=critical,CA:TRUE"
+    root = create_ca(f"{directory}/root", constraints + (",pathlen:1" if limited == "root" else ""))
+    cluster, legacy, _, use = with_external_certificates(env, directory, root, voters=1)
     issuing = Credentials.at(f"{directory}/issuing")
     openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "760", "-subj", "/CN=issuing",
-            "-keyout", issuing.key, "-out", issuing.certificate, "-CA", old.certificate, "-CAkey", old.key,
-            "-addext", "basicConstraints=critical,CA:TRUE,pathlen:0")
-    use(issuing, old)
-    assert "spec.tls.renewal: operator" in cluster.operator.covey("apply", "--yes", code=3)
-    use(issuing, old, more="renewal: operator, ")
+            "-keyout", issuing.key, "-out", issuing.certificate, "-CA", root.certificate, "-CAkey", root.key,
+            "-addext", constraints + (",pathlen:0" if limited == "issuing" else ""))
+    use(issuing, root)
+    if limited:
+        assert "spec.tls.renewal: operator" in cluster.operator.covey("apply", "--yes", code=3)
+        use(issuing, root, more="renewal: operator, ")
     cluster.operator.covey("apply", "--yes")
-    legacy.files()[0].write_text(issuing.certificate.read_text() + old.certificate.read_text())
     assert legacy.works("a") and not has_external_certificate(cluster.n1, directory)
+    with legacy.channel() as channel:
+        call(env, channel, "/etcdserverpb.KV/Put", key=b"a")
     cluster.operator.wait_until_healthy(["n1"])
 
 

@@ -73,6 +73,14 @@ package struct ApplicationCertificates {
         }
     }
 
+    /// Why a client that trusts only the root above the user's CA would reject the members. Nil if the file lacks that root.
+    func errorOfClientsWithRoot(now: Int64) throws(PKIError) -> String? {
+        guard let own = try ExternalCA(cas.inventory.clientCA, now: now, cas.directory.disk.pki) else { return nil }
+        let bundle = try Certificate.chain(pem: own.bundle)
+        let top = own.chain.last?.issuer ?? own.ca.certificate.subject
+        return bundle.contains { $0.subject == top && $0.issuer == top } ? try errorUpToRoot(own.ca, bundle, now: now) : nil
+    }
+
     /// Verifies a chain like a member's. Other clients stop at the first CA that they trust, and so ignore the limits of those above it.
     private func errorUpToRoot(_ issuer: CertificateAuthority, _ bundle: [Certificate], now: Int64) throws(PKIError) -> String? {
         let inventory = cas.inventory

@@ -82,6 +82,7 @@ package struct ClusterCAs: Sendable {
             let path = "\(directory.pki)/\(kind.rawValue)-ca"
             if let settings, let external = try ExternalCA(settings, now: now, files) {
                 (issuing[kind], current[kind], bundles[kind]) = (external.ca, external.ca.certificate, external.bundle)
+                crossCertificates[kind] = external.chain.flatMap(\.pem)
                 // A move to the user's CA begins with a copy of Covey's, on whose cross-certificates running clients may depend.
                 if try files.readIfExists(path + ".crt") == external.ca.certificate.pem {
                     crossCertificates[kind] = try CAStore(directory.pki, kind, on: directory.disk).crossCertificate
@@ -201,7 +202,7 @@ package struct ClusterCAs: Sendable {
     /// The CAs that hosts must trust for this role; empty if hosts get them from an external directory.
     package func bundle(_ role: CAKind) -> [UInt8] { bundles[role] ?? [] }
 
-    /// Appended to each certificate that the CA issues, so that clients that trust only the previous CA accept it too.
+    /// Appended to each certificate that the CA issues, so that clients that trust only the previous CA, or a root, accept it too.
     package func crossCertificate(_ role: CAKind) -> [UInt8] { crossCertificates[role] ?? [] }
 
     /// `kind` is server, peer or client.

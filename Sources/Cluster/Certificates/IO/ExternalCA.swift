@@ -9,6 +9,8 @@ package struct ExternalCA {
     package let ca: CertificateAuthority
     /// The CA's certificate and any that follow it in the file. All of them are trusted.
     package let bundle: [UInt8]
+    /// The CA and those above it, except the root. Clients that trust only the root need them from the server.
+    package private(set) var chain: [Certificate] = []
 
     /// The paths of all such CAs' certificates and keys.
     package static func paths(in inventory: Inventory) -> [String] {
@@ -29,12 +31,18 @@ package struct ExternalCA {
     package init?(_ settings: Inventory.CASettings, now: Int64, _ disk: PKIFileSystem) throws(PKIError) {
         guard let files = settings.files else { return nil }
         bundle = try disk.read(files.certificate)
-        let certificate = try Certificate.chain(pem: bundle, source: files.certificate)[0]
+        let all = try Certificate.chain(pem: bundle, source: files.certificate)
+        let certificate = all[0]
         guard certificate.isCA else {
             throw .library(what: files.certificate, reason: "is not a CA certificate, so it cannot issue certificates")
         }
         guard certificate.notAfter > now else { throw .library(what: files.certificate, reason: "the CA has expired") }
         ca = try CertificateAuthority(
             certificate: certificate, key: try disk.key(files.key, mustBePrivate: true))
+        var next: Certificate? = certificate
+        while let one = next, one.subject != one.issuer, !chain.contains(where: { $0.subject == one.subject }) {
+            chain.append(one)
+            next = all.first { $0.subject == one.issuer && $0.notAfter > now }
+        }
     }
 }

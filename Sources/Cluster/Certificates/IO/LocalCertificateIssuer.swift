@@ -76,6 +76,12 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         do throws(PKIError) { try cas.checkAllowsIntermediates(role) } catch { throw OperationError(.refused, text: "CERT: \(error)") }
     }
 
+    package func errorOfClientsWithRoot() throws(OperationError) -> String? {
+        do throws(PKIError) { return try ApplicationCertificates(cas).errorOfClientsWithRoot(now: runtime.now) } catch {
+            throw OperationError(error)
+        }
+    }
+
     package func bundle(_ role: CARole) -> [UInt8] { cas.bundle(CAKind(role)) }
 
     package func fingerprint(_ role: CARole) -> String? { cas.localCA(CAKind(role)).map { Hexadecimal.encode($0.certificate.fingerprint) } }

@@ -49,6 +49,11 @@ package struct CertificateTakeover: Sendable {
             }
         }
         try CertificateProvisioner.checkCanProvision(voters, target, view, coordinator.environment)
+        guard roles.contains(.client), let reason = try issuer.errorOfClientsWithRoot() else { return }
+        throw OperationError(
+            .refused,
+            text: "CERT: clients that trust your root CA could not verify the members: \(reason). If the root limits the path length, set "
+                + "spec.tls.renewal: operator. If its name constraints exclude localhost or a host, use a CA that it has not certified")
     }
 
     /// Such a host cannot probe its ports, and has no working connection to keep.

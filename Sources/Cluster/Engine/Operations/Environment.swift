@@ -153,6 +153,8 @@ package protocol CertificateIssuer: Sendable {
     func checkHasCAs(of inventory: Inventory) throws(OperationError)
     /// Refuses a CA whose path length forbids the hosts' intermediate CAs.
     func checkAllowsIntermediates(_ role: CARole) throws(OperationError)
+    /// Why a client that trusts only the root above the user's CA would reject the members; nil if it would not.
+    func errorOfClientsWithRoot() throws(OperationError) -> String?
     /// The CAs that members must trust, in PEM form.
     func bundle(_ role: CARole) -> [UInt8]
     /// The SHA-256 of the issuing CA's certificate; nil if its key is not on this machine.

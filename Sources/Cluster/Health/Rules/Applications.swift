@@ -270,8 +270,8 @@ package struct Applications {
     /// In the other direction, any CA of the external bundle may have issued the present certificates.
     private func externalCA(_ target: Inventory) -> Reasons {
         if inventory.clientCA.externalDirectory != nil, let path = target.clientCA.files?.certificate {
-            let text = "the servers' certificates will come from it. If it is new to them, add it to their CA files and RESTART them first"
-            return [("clients that do not trust the first CA in \(path)", text)]
+            let text = "it issues the servers' certificates from now on. If that is new, add it to their CA files and RESTART them first"
+            return [("clients that do not trust the first CA in \(path), or its root in that file", text)]
         }
         guard let directory = target.clientCA.externalDirectory, directory != inventory.clientCA.externalDirectory else { return [] }
         let text =
