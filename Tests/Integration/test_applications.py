@@ -803,6 +803,9 @@ def test_clients_that_trust_only_the_root_accept_the_certificates_of_an_issuing_
     with legacy.channel() as channel:
         call(env, channel, "/etcdserverpb.KV/Put", key=b"a")
     cluster.operator.wait_until_healthy(["n1"])
+    if limited == "root":
+        use(issuing, root)
+        assert "spec.tls.renewal: operator" in cluster.operator.covey("apply", "--yes", code=3)
 
 
 @long

@@ -262,6 +262,7 @@ package final class ApplyProcedure: Procedure {
         }
         if !isResuming { try await coordinator.checkBackupTargetsAreFree(target, view, isDryRun: isDryRun) }
         try await CertificateTakeover.check(target.inventory, view, coordinator)
+        try CertificateTakeover.checkLimitsOfRoot(target.inventory, view, coordinator.environment)
         try CertificateProvisioner.checkCanProvision(plan.joining + plan.moving, target.inventory, view, coordinator.environment)
         let repaired = plan.steps.compactMap { if case .repair(let name, let how) = $0.action, how.certificates { name } else { nil } }
         if !repaired.isEmpty { try CertificateProvisioner.checkCanProvision(repaired, target.inventory, view, coordinator.environment) }
