@@ -874,7 +874,8 @@ def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     admit(cluster, app, late)
     until(lambda: late.files()[0].read_text().count("BEGIN") == 2 and late.works("a"), "a new connector lacks the bundle")
     put(new)
-    until(lambda: cluster.operator.covey("certs", "renew", code=(0, 3)).code == 0, "the application is still named")
+    until(lambda: "CUTS OFF app" not in cluster.operator.covey("certs", "renew", code=3), "the application is still named")
+    assert "that no member has seen yet" in renew(new, options=["--yes"])
     assert copy.works("a") and app.works("a")
 
     assert "CUTS OFF the connectors of app" in renew(unknown, new, options=["--yes"])

@@ -99,12 +99,23 @@ import Testing
     @Test func `a certificate whose CA was never recorded may be lost with any CA, although it is in use`() throws {
         var view = try Fixture.view(of: Fixture.record { $0.issued = [credential()] })
         for name in ["kv1", "kv2", "kv3"] {
-            view.members[name]?.clients = .init(knownSeconds: 3_600, entries: [.init(serial: "1", name: "app")])
+            view.members[name]?.clients = .init(knownSeconds: 86_400, entries: [.init(serial: "1", name: "app")])
             view.agents[name]?.clientTrustDigests = ["new", "old"]
         }
         let known = try #require(Applications(view, now: Fixture.now))
         #expect(known.losses(ifIssuedBy: "new", trusting: ["new", "old"]).isEmpty)
         #expect(known.losses(ifIssuedBy: "new", trusting: ["new"]).map(\.key) == ["cut off app"])
+    }
+
+    @Test(arguments: [3_600, 86_400] as [Int64])
+    func `a new CA needs confirmation until every member has listed its clients for a day`(seconds: Int64) throws {
+        var view = try Fixture.view(of: Fixture.record { _ in })
+        for name in ["kv1", "kv2", "kv3"] {
+            view.members[name]?.clients = .init(knownSeconds: name == "kv2" ? seconds : 86_400, entries: [])
+            view.agents[name]?.clientTrustDigests = ["old", "new"]
+        }
+        let known = try #require(Applications(view, now: Fixture.now))
+        #expect(known.losses(ifIssuedBy: "new", trusting: ["new", "old"]).isEmpty == (seconds == 86_400))
     }
 
     @Test(arguments: [false, true])

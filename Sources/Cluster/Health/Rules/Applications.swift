@@ -71,8 +71,12 @@ package struct Applications {
         }
     }
 
-    /// Their names. Without reports there may be any.
-    private var unlistedNames: [String] { seesClients ? unlisted.map(\.label) : ["any clients with certificates of your own"] }
+    /// Their names. Without reports there may be any, and a member forgets its clients when it restarts.
+    private var unlistedNames: [String] {
+        guard seesClients else { return ["any clients with certificates of your own"] }
+        let isComplete = inventory.voters.allSatisfy { reports[$0.name]?.knownSeconds ?? 0 >= Self.day }
+        return unlisted.map(\.label) + (isComplete ? [] : ["any clients with certificates of your own that no member has seen yet"])
+    }
 
     /// The newest credential of each application that the inventory does not list, and whose user therefore is only in the store.
     private var unmanaged: [Credential] {
