@@ -129,14 +129,20 @@ package struct ApplicationCertificates {
             let payload = AgentPB.ConnectorTrust(uid: uid, number: max(now, (history.last?.number ?? 0) + 1), bundle: cas.bundleForClients)
             update.trust = published.suffix(Self.trustEntriesMax - 1) + [try AgentPB.SignedConnectorTrust(payload, by: ca.key)]
         }
-        let known = try history.reduce(current) { try $0.union(fingerprints($1.bundle)) }
+        // A connector follows signatures from the one CA that it was shown, so it is not enough for that CA to be in a bundle.
+        let signatures = update.trust ?? published
+        let listed = try (history.map(\.bundle) + [cas.bundleForClients]).flatMap { try Certificate.chain(pem: $0) }
+        func canFollow(_ entry: ConnectorEntry) -> Bool {
+            let shown = listed.filter { entry.trusts(caFingerprint: $0.fingerprint) }
+            return entry.trusts(caFingerprint: ca.certificate.fingerprint) || signatures.contains { $0.verified(by: shown) != nil }
+        }
         let admitted = record?.inventory.inventory.applications.flatMap(\.connectors).map(\.entry) ?? []
         for application in inventory.applications {
             for connector in application.connectors {
                 let id = connector.entry.id
                 if let last = record?.credentials.last(where: { $0.connector == id }) {
                     guard try isDue(Certificate(der: last.der), application, ca.certificate, now: now) else { continue }
-                } else if !known.contains(where: connector.entry.trusts) {
+                } else if !canFollow(connector.entry) {
                     // A recovery may have lost the CA that it knows. That is a finding, and must not block other changes.
                     if record?.activeMembership != nil, admitted.contains(connector.entry) { continue }
                     throw OperationError(.refused, text: Self.foreignCA(application, connector))
@@ -164,8 +170,8 @@ package struct ApplicationCertificates {
 
     private static func foreignCA(_ application: Application, _ connector: Application.Connector) -> String {
         "APPLICATIONS: the connector of \(application.name) on \(connector.name) was shown a CA that is not this cluster's. It has reached "
-            + "another cluster or an impostor, or the CA has been replaced since.\nDelete its entry, or run on that host, and use the new "
-            + "entry: \(Remedy.connect(application: application.name))"
+            + "another cluster or an impostor, or it predates a change of the CA.\nApply the inventory without its entry. Then run on that "
+            + "host, and use the new entry: \(Remedy.connect(application: application.name))"
     }
 }
 
