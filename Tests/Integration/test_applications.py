@@ -748,6 +748,8 @@ def has_external_certificate(host, directory):
 def test_one_apply_replaces_external_certificates_with_those_of_a_new_ca(env, directory):
     cluster, legacy, old, use = with_external_certificates(env, directory)
     operator, new = cluster.operator, create_ca(f"{directory}/new")
+    operator.configure(tls=None)
+    assert "needs mode files or external" in operator.covey("apply", "--yes", code=(1, 3))
     use(new)
     assert "Append that file" in operator.covey("apply", "--yes", code=3)
     app = Connected(cluster, "app")
@@ -809,6 +811,8 @@ def test_clients_that_trust_only_the_root_accept_the_certificates_of_an_issuing_
     assert legacy.works("a") and not has_external_certificate(cluster.n1, directory)
     with legacy.channel() as channel:
         call(env, channel, "/etcdserverpb.KV/Put", key=b"a")
+    cluster.operator.covey("certs", "renew")
+    assert legacy.works("a")
     cluster.operator.wait_until_healthy(["n1"])
     if limited == "root":
         use(issuing, root)

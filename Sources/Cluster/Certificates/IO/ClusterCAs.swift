@@ -92,7 +92,7 @@ package struct ClusterCAs: Sendable {
             if let settings, settings.externalDirectory != nil || settings.isNone { continue }
             if try !files.exists(path + ".crt") {
                 guard try !files.exists(path + ".key") else { throw Self.incompletePair(missing: path + ".crt") }
-                guard makesMissing else { throw Self.missingCA(path + ".crt") }
+                guard makesMissing else { throw Self.missingCA(path + ".crt", kind) }
                 let ca = try CertificateAuthority.root(
                     kind, name: "\(inventory.name) \(kind.rawValue) CA", organizations: [inventory.name], uid: inventory.uid, now: now,
                     seconds: settings.map { $0.lifetime / Self.second } ?? 10 * Self.year)
@@ -144,7 +144,12 @@ package struct ClusterCAs: Sendable {
             + "\(Remedy.enroll(host: nil, .reclaiming))"
     }
 
-    private static func missingCA(_ path: String) -> PKIError { .library(what: path, reason: "does not exist.\n\(noAccessAdvice)") }
+    /// The agent CA is loaded first, so a machine that lacks another one has had access.
+    private static func missingCA(_ path: String, _ kind: CAKind) -> PKIError {
+        let mode =
+            "If the cluster uses a CA of yours, spec.tls.\(kind.rawValue)CA needs mode files or external: docs/how-to/use-your-own-ca.md\n"
+        return .library(what: path, reason: "does not exist.\n\(kind == .agent ? "" : mode)\(noAccessAdvice)")
+    }
 
     /// For a directory that was only partly copied or restored.
     private static func incompletePair(missing path: String) -> PKIError {
