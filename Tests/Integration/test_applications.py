@@ -123,9 +123,10 @@ def admit(cluster, *connectors, **more):
         one.process.wait_for("leads to")
 
 
-def create_ca(path, *extensions, subject=None):
+def create_ca(path, *extensions, subject=None, parent=None):
     ca = Credentials.at(path)
     options = [word for one in ("keyUsage=keyCertSign,cRLSign", *extensions) for word in ("-addext", one)]
+    options += ["-CA", parent.certificate, "-CAkey", parent.key] if parent else []
     openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "3000",
             "-subj", subject or "/CN=" + os.path.basename(path), "-keyout", ca.key, "-out", ca.certificate, *options)
     return ca
@@ -817,6 +818,44 @@ def test_clients_that_trust_only_the_root_accept_the_certificates_of_an_issuing_
     if limited == "root":
         use(issuing, root)
         assert "spec.tls.renewal: operator" in cluster.operator.covey("apply", "--yes", code=3)
+
+
+@long
+def test_no_change_gives_the_members_names_that_the_root_does_not_allow(env, directory):
+    names = ",".join("permitted;DNS:" + name for name in ("localhost", "n1", "n2", "n3", "n4", "corp.test"))
+    root = create_ca(f"{directory}/root", "nameConstraints=critical," + names)
+    cluster, legacy, _, use = with_external_certificates(env, directory, root, voters=1)
+    issuing = create_ca(f"{directory}/issuing", parent=root)
+    use(issuing, root, more="leaf: {extraSANs: {n1: [kv.corp.test]}}, ")
+    cluster.operator.covey("apply", "--yes")
+    use(issuing, root, more="leaf: {extraSANs: {n1: [kv.corp.test, kv.other.test]}}, ")
+    assert re.search("permitted subtree violation for .*kv.other.test", cluster.operator.covey("apply", "--yes", code=3).output)
+    assert legacy.works("a")
+
+
+@long
+def test_neither_a_bootstrap_nor_a_rotation_exceeds_the_roots_path_length(env, directory):
+    root = create_ca(f"{directory}/root", "basicConstraints=critical,CA:TRUE,pathlen:1")
+    issuing = create_ca(f"{directory}/issuing", parent=root)
+    cluster, put = with_own_client_ca(env, directory, root, voters=1)
+    put(root, issuing)
+    cluster.operator.covey("certs", "renew")
+    put(issuing, root)
+    assert "spec.tls.renewal: operator" in cluster.operator.covey("certs", "renew", "--yes", code=3)
+
+    tls = re.search("(?m)^  tls: (.*)", cluster.operator.file.read_text())[1]
+    other = Deployment(env, f"{directory}/other", voters=1, tls=tls).enroll()
+    assert "spec.tls.renewal: operator" in other.operator.covey("apply", code=3)
+
+
+@long
+def test_the_servers_send_the_right_one_of_two_cas_with_the_same_subject(env, directory):
+    root = create_ca(f"{directory}/root")
+    wrong, right = (create_ca(f"{directory}/{name}", subject="/CN=policy", parent=root) for name in ("wrong", "right"))
+    cluster, legacy, _, use = with_external_certificates(env, directory, root, voters=1)
+    use(create_ca(f"{directory}/issuing", parent=right), wrong, right, root)
+    cluster.operator.covey("apply", "--yes")
+    assert legacy.works("a") and not has_external_certificate(cluster.n1, directory)
 
 
 @long

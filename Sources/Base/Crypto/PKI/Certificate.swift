@@ -156,6 +156,16 @@ import Primitives
         return unsafe PrivateKey(owned: key)
     }
 
+    /// Several CAs may have the same subject, so the signature decides.
+    package func isSigned(by ca: Certificate) -> Bool {
+        defer {
+            ERR_clear_error()
+            withExtendedLifetime((self, ca)) {}
+        }
+        guard issuer == ca.subject else { return false }
+        return unsafe X509_verify(pointer, X509_get0_pubkey(ca.pointer)) == 1
+    }
+
     package func belongs(to key: PrivateKey) -> Bool {
         defer { ERR_clear_error() }
         return unsafe X509_check_private_key(pointer, key.pointer) == 1

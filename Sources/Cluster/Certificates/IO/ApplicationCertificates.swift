@@ -62,7 +62,7 @@ package struct ApplicationCertificates {
         if needsRoots, let orphan = bundle.first(where: { one in !bundle.contains { $0.subject == one.issuer } }) {
             throw .library(what: path, reason: "Patroni cannot verify \(orphan.subject) without \(orphan.issuer). Append that CA: \(guide)")
         }
-        if needsRoots, let reason = try errorUpToRoot(issuer, bundle, now: now) {
+        if needsRoots, let reason = try errorUpToRoot(issuer, bundle, cas.inventory, now: now) {
             let advice = "Append the right root, and check its name constraints. If it limits the path, set spec.tls.renewal: operator"
             throw .library(what: path, reason: "Patroni could not verify the members: \(reason). \(advice): \(guide)")
         }
@@ -74,16 +74,17 @@ package struct ApplicationCertificates {
     }
 
     /// Why a client that trusts only the root above the user's CA would reject the members. Nil if the file lacks that root.
-    func errorOfClientsWithRoot(now: Int64) throws(PKIError) -> String? {
+    func errorOfClientsWithRoot(under inventory: Inventory, now: Int64) throws(PKIError) -> String? {
         guard let own = try ExternalCA(cas.inventory.clientCA, now: now, cas.directory.disk.pki) else { return nil }
-        let bundle = try Certificate.chain(pem: own.bundle)
-        let top = own.chain.last?.issuer ?? own.ca.certificate.subject
-        return bundle.contains { $0.subject == top && $0.issuer == top } ? try errorUpToRoot(own.ca, bundle, now: now) : nil
+        let top = own.chain.last ?? own.ca.certificate
+        let roots = try Certificate.chain(pem: own.bundle).filter { $0.subject == $0.issuer && top.isSigned(by: $0) }
+        return roots.isEmpty ? nil : try errorUpToRoot(own.ca, own.chain + roots, inventory, now: now)
     }
 
     /// Verifies a chain like a member's. Other clients stop at the first CA that they trust, and so ignore the limits of those above it.
-    private func errorUpToRoot(_ issuer: CertificateAuthority, _ bundle: [Certificate], now: Int64) throws(PKIError) -> String? {
-        let inventory = cas.inventory
+    private func errorUpToRoot(_ issuer: CertificateAuthority, _ bundle: [Certificate], _ inventory: Inventory, now: Int64) throws(PKIError)
+        -> String?
+    {
         let key = try PrivateKey.generate()
         var signer = issuer
         if inventory.renewsOnHosts {
@@ -95,7 +96,10 @@ package struct ApplicationCertificates {
         for host in inventory.hosts {
             let chain =
                 [try signer.issue(CertificateKind.server.profile(host, inventory, now: now), for: key), signer.certificate] + bundle
-            if let error = CertificateChainVerifier.verificationError(chain, trusted: roots, usages: [.server], at: nil) { return error }
+            guard let error = CertificateChainVerifier.verificationError(chain, trusted: roots, usages: [.server], at: nil) else {
+                continue
+            }
+            return "\(error) for \(CertificateKind.server.names(host, inventory).joined(separator: ", "))"
         }
         return nil
     }

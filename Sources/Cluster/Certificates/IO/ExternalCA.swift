@@ -42,7 +42,7 @@ package struct ExternalCA {
         var next: Certificate? = certificate
         while let one = next, one.subject != one.issuer, !chain.contains(where: { $0.subject == one.subject }) {
             chain.append(one)
-            next = all.first { $0.subject == one.issuer && $0.notAfter > now }
+            next = all.filter { one.isSigned(by: $0) && $0.notBefore <= now && $0.notAfter > now }.max { $0.notAfter < $1.notAfter }
         }
     }
 }

@@ -76,8 +76,8 @@ package final class LocalCertificateIssuer: CertificateIssuer {
         do throws(PKIError) { try cas.checkAllowsIntermediates(role) } catch { throw OperationError(.refused, text: "CERT: \(error)") }
     }
 
-    package func errorOfClientsWithRoot() throws(OperationError) -> String? {
-        do throws(PKIError) { return try ApplicationCertificates(cas).errorOfClientsWithRoot(now: runtime.now) } catch {
+    package func errorOfClientsWithRoot(under inventory: Inventory) throws(OperationError) -> String? {
+        do throws(PKIError) { return try ApplicationCertificates(cas).errorOfClientsWithRoot(under: inventory, now: runtime.now) } catch {
             throw OperationError(error)
         }
     }

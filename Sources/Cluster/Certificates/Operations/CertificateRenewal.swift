@@ -26,6 +26,7 @@ package struct CertificateRenewal: Procedure {
         let trusted = try issuer.trustedFingerprints(.client)
         // What the last step would refuse must be refused before the first.
         _ = try issuer.connectorUpdate(inventory, view.record?.content)
+        try RootLimitsCheck.run(inventory, coordinator.environment)
         // The given view may lack the members' clients.
         var detailed = view
         detailed.members = await coordinator.reader.probeMembers(isDetailed: true).members

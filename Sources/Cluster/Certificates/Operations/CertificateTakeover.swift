@@ -51,19 +51,6 @@ package struct CertificateTakeover: Sendable {
         try CertificateProvisioner.checkCanProvision(voters, target, view, coordinator.environment)
     }
 
-    /// Clients may trust only the root above the user's CA. The servers' chains change in a takeover, and when hosts begin to issue.
-    package static func checkLimitsOfRoot(_ target: Inventory, _ view: ClusterView, _ environment: Environment) throws(OperationError) {
-        guard let record = view.record?.content, record.activeMembership != nil else { return }
-        let beginsToIssue = target.renewsOnHosts && !record.inventory.inventory.renewsOnHosts
-        guard beginsToIssue || CARole.takenOver(by: target, from: record).contains(.client),
-            let reason = try environment.certificates?.errorOfClientsWithRoot()
-        else { return }
-        throw OperationError(
-            .refused,
-            text: "CERT: clients that trust your root CA could not verify the members: \(reason). If the root limits the path length, set "
-                + "spec.tls.renewal: operator. If its name constraints exclude localhost or a host, use a CA that it has not certified")
-    }
-
     /// Such a host cannot probe its ports, and has no working connection to keep.
     private static func hasExpiredCertificates(_ host: String, _ view: ClusterView, now: Int64) -> Bool {
         view.agents[host]?.certificates.contains { $0.notAfter < now } == true

@@ -154,7 +154,7 @@ package protocol CertificateIssuer: Sendable {
     /// Refuses a CA whose path length forbids the hosts' intermediate CAs.
     func checkAllowsIntermediates(_ role: CARole) throws(OperationError)
     /// Why a client that trusts only the root above the user's CA would reject the members; nil if it would not.
-    func errorOfClientsWithRoot() throws(OperationError) -> String?
+    func errorOfClientsWithRoot(under inventory: Inventory) throws(OperationError) -> String?
     /// The CAs that members must trust, in PEM form.
     func bundle(_ role: CARole) -> [UInt8]
     /// The SHA-256 of the issuing CA's certificate; nil if its key is not on this machine.

@@ -275,7 +275,7 @@ package struct Applications {
     private func externalCA(_ target: Inventory) -> Reasons {
         if inventory.clientCA.externalDirectory != nil, let path = target.clientCA.files?.certificate {
             let text = "it issues the servers' certificates from now on. If that is new, add it to their CA files and RESTART them first"
-            return [("clients that do not trust the first CA in \(path), or its root in that file", text)]
+            return [("clients that do not trust the first CA in \(path), or a root to which that file has the whole chain", text)]
         }
         guard let directory = target.clientCA.externalDirectory, directory != inventory.clientCA.externalDirectory else { return [] }
         let text =

@@ -262,10 +262,11 @@ package final class ApplyProcedure: Procedure {
         }
         if !isResuming { try await coordinator.checkBackupTargetsAreFree(target, view, isDryRun: isDryRun) }
         try await CertificateTakeover.check(target.inventory, view, coordinator)
-        try CertificateTakeover.checkLimitsOfRoot(target.inventory, view, coordinator.environment)
         try CertificateProvisioner.checkCanProvision(plan.joining + plan.moving, target.inventory, view, coordinator.environment)
         let repaired = plan.steps.compactMap { if case .repair(let name, let how) = $0.action, how.certificates { name } else { nil } }
         if !repaired.isEmpty { try CertificateProvisioner.checkCanProvision(repaired, target.inventory, view, coordinator.environment) }
+        let current = view.record?.activeMembership == nil ? nil : view.record?.inventory.inventory
+        try RootLimitsCheck.run(changing: current, to: target.inventory, coordinator.environment)
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
             try target.inventory.refuseToStop(context.leaving)
             let term = try await SafetyChecker(coordinator).run(context, options.overrides, view).term
