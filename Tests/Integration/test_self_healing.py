@@ -30,6 +30,22 @@ def wait_for_replacements(witness, count):
     return [member["name"] for member in json.loads(witness.record().membership)["members"]]
 
 
+@pytest.mark.thorough
+def test_a_command_that_is_killed_while_it_takes_the_lock_does_not_stop_self_healing(env, directory):
+    cluster = deploy(env, directory, "covey", policy="{quietTime: 1s, autoReplace: on, replaceAfter: 8s}").bootstrap()
+    for host in (cluster.n1, cluster.n2):
+        host.start(crash_at="lock/intent")
+    cluster.operator.wait_until_healthy()
+    promise = cluster.n3.state / "promise"
+    before = promise.read_bytes()
+    command = cluster.operator.start("certs", "renew")
+    until(lambda: promise.read_bytes() != before and cluster.n1.agent.popen.poll() and cluster.n2.agent.popen.poll(), "no lock is taken")
+    command.kill()
+    cluster.n1.kill()
+    cluster.n2.start()
+    assert wait_for_replacements(cluster.n3, 1) == ["n2", "n3", "n4"]
+
+
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.qualify("operations")
 def test_dead_members_are_replaced_until_most_of_the_first_hosts_are_gone(env, directory, engine):

@@ -47,10 +47,32 @@ actor OperationLock {
         _ request: Request, _ view: ClusterView, _ reader: ClusterReader, _ environment: Environment,
         opening: @Sendable (ClusterRecord?, AgentPB.Ballot) -> ClusterRecord
     ) async throws(OperationError) -> OperationLock {
-        var ballot = view.highestBallot.successor(for: environment.signatures.principal, nonce: environment.runtime.random())
+        let principal = environment.signatures.principal
+        let nonce = environment.runtime.random()
+        var ballot = view.highestBallot.successor(for: principal, nonce: nonce)
         if request.startsEra { ballot.era += 1 }
         let lock = OperationLock(ballot, reader, environment)
-        try await lock.acquire(request, view, opening)
+        guard principal.isOperator, request.takeover == .never, !request.startsEra, let basis = view.record else {
+            try await lock.acquire(request, view, opening)
+            return lock
+        }
+        // Agents cannot continue an epoch without a record, so it is raised only once the operation is open (ADR 56).
+        let first = OperationLock(view.highestBallot.nextRound(for: principal, nonce: nonce), reader, environment)
+        let id = opening(basis.content, ballot).operation?.id ?? ""
+        do throws(OperationError) { try await first.acquire(request, view, opening) } catch {
+            guard error.kind == .locked else { throw error }
+            let latest = await reader.observe(.hosts)
+            guard Principal(commonName: latest.highestBallot.coordinator)?.isOperator == false,
+                latest.record == basis || latest.record?.openOperation?.id == id
+            else { throw error }
+        }
+        var takeover = request
+        takeover.takeover = .operation(id)
+        try await lock.acquire(takeover, view) { head, ballot in
+            guard var record = head, record.openOperation?.id == id else { return opening(head, ballot) }
+            record.operation?.epoch = ballot.epoch
+            return record
+        }
         return lock
     }
 

@@ -304,7 +304,8 @@ package final class RecordAcceptor {
         guard let operation, operation.state == "open" else {
             return AuditEntry(step: "unlock", phase: .done, result: "\(operation?.state ?? "done"), \(number)", operation: operation)
         }
-        guard record.ballot != previous?.ballot else {
+        // A command takes the lock with two ballots, which have the same nonce (ADR 56).
+        guard record.ballot.nonce != previous?.ballot.nonce || operation.id != previous?.openOperation?.id else {
             return AuditEntry(step: "record", phase: .done, result: number, operation: operation)
         }
         let words =

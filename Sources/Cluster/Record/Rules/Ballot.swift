@@ -67,9 +67,12 @@ extension AgentPB.Ballot: Comparable {
 
     /// The next higher ballot that `coordinator` may use.
     package func successor(for coordinator: Principal, nonce: UInt64) -> Self {
-        var next = Self(epoch: epoch, nonce: nonce, coordinator: coordinator.description, era: era)
-        if coordinator.isOperator { next.epoch = min(epoch, .max - 1) + 1 } else { next.round = min(round, .max - 1) + 1 }
-        return next
+        guard coordinator.isOperator else { return nextRound(for: coordinator, nonce: nonce) }
+        return Self(epoch: min(epoch, .max - 1) + 1, nonce: nonce, coordinator: coordinator.description, era: era)
+    }
+
+    package func nextRound(for coordinator: Principal, nonce: UInt64) -> Self {
+        Self(epoch: epoch, round: min(round, .max - 1) + 1, nonce: nonce, coordinator: coordinator.description, era: era)
     }
 
     package func signed(by scheme: any SignatureScheme, uid: String) throws(RecordError) -> AgentPB.SignedBallot {
