@@ -842,8 +842,12 @@ def test_neither_a_bootstrap_nor_a_rotation_exceeds_the_roots_path_length(env, d
     cluster.operator.covey("certs", "renew")
     put(issuing, root)
     assert "spec.tls.renewal: operator" in cluster.operator.covey("certs", "renew", "--yes", code=3)
-
     tls = re.search("(?m)^  tls: (.*)", cluster.operator.file.read_text())[1]
+    cluster.operator.edit("clientCA: ", "renewal: operator, clientCA: ")
+    cluster.operator.covey("apply", "--yes")
+    cluster.operator.covey("certs", "renew", "--yes")
+    cluster.operator.wait_until_healthy(["n1"])
+
     other = Deployment(env, f"{directory}/other", voters=1, tls=tls).enroll()
     assert "spec.tls.renewal: operator" in other.operator.covey("apply", code=3)
 
