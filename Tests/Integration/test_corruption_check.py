@@ -2,6 +2,7 @@
 CORRUPT alarm must stop writes. For stores with checksums, see test_bit_rot.py."""
 
 import os
+import signal
 
 import grpc
 import pytest
@@ -209,7 +210,7 @@ def test_the_majority_decides_at_start(scenario):
     expect([n.get("k7") for n in c.running] == [b"the value 07"] * 2, "the majority serves")
 
 
-def test_a_slow_initial_check_continues_while_the_member_serves(scenario):
+def test_a_divergent_member_never_serves_although_its_initial_check_is_slow(scenario):
     """A large store takes minutes to hash, and is compacted meanwhile."""
     c = cluster_without_checksums(scenario, 3)
     fill(c)
@@ -220,10 +221,24 @@ def test_a_slow_initial_check_continues_while_the_member_serves(scenario):
     victim.stop()
     damage(victim, b"the value 07", b"the vxlue 07")
     victim.start(flags=["--feature-gates", "InitialCorruptCheck=true"], failpoints="member.hash=delay:150@1+")
-    until("the member serves", lambda: "ready to serve client requests" in victim.log().rsplit("----", 1)[1])
+    until("the check begins", lambda: "starting initial corruption check" in victim.log().rsplit("----", 1)[1])
     healthy = next(node for node in c if node is not victim)
     healthy.call("KV/Compact", revision=healthy.put("more", "1").header.revision)
     expect(victim.ended() == 1 and "found data inconsistency with peers" in victim.log(), "the member exits when the check ends")
+    expect("ready to serve client requests" not in victim.log().rsplit("----", 1)[1], "the member has not served", victim.log())
+
+
+def test_the_initial_check_does_not_wait_for_a_member_that_hangs(scenario):
+    c = scenario.cluster(3)
+    fill(c)
+    c.same()
+    returning, hanging = c.followers()
+    returning.stop()
+    hanging.process.send_signal(signal.SIGSTOP)
+    returning.start(flags=["--feature-gates", "InitialCorruptCheck=true"])
+    until("the check passes", lambda: "no corruption" in returning.log())
+    hanging.process.send_signal(signal.SIGCONT)
+    expect(returning.get("k7") == b"the value 07", "the member serves")
 
 
 def test_a_member_that_catches_up_during_the_initial_check_passes_it(scenario):

@@ -36,8 +36,10 @@ package final class CorruptionCheck {
     static let undecided = "members have different data and no majority agrees yet; waiting for the other members"
     static let unchecked = "initial corruption check cannot compare with a majority yet; it continues in the background"
     private static let inconsistent = StatusMarker.differentData
-    /// How long clients wait for the initial check.
+    /// How long clients wait for the initial check if there is no majority to compare with.
     private static let initialSeconds: UInt64 = 5
+    /// Each attempt can be spoiled by a compaction, and some releases of etcd have no comparable hash.
+    private static let initialAttemptsMax = 3
 
     private let member: Replica
     private let maintenance: MaintenanceService
@@ -45,6 +47,7 @@ package final class CorruptionCheck {
     /// The last compaction at which all members had the same hash. Older ones need no check.
     private var checkedRevision: Int64 = 0
     private var initialRetries = 0
+    private var inconclusiveAttempts = 0
     private var mayServe = false
     private var hasSeenMismatch = false
 
@@ -73,28 +76,40 @@ package final class CorruptionCheck {
 
     // MARK: Before serving
 
-    /// Calls `done` with nil when the member may serve, and with a reason when it must stop. If too few members can be compared at
-    /// first, or the store is too large to be hashed in time, the member serves and the check continues, so `done` may be called again.
+    /// Calls `done` with nil when the member may serve, and with a reason when it must stop. If too few members can be compared, the
+    /// member serves and the check continues, so `done` may be called again.
     package func initial(_ done: @escaping (String?) -> Void) {
         member.report("starting initial corruption check", [("timeout", "\(Self.initialSeconds)s")])
-        member.loop.schedule(after: Self.initialSeconds * 1_000_000_000) { [weak self] in
-            self?.serveUnchecked([("reason", "the hashes are not complete")], done)
-        }
+        serveOnceAlone(done)
         attemptInitial(done)
+    }
+
+    /// A member must be able to serve local calls without a quorum. With one, it waits for the result, however large its store is.
+    private func serveOnceAlone(_ done: @escaping (String?) -> Void) {
+        member.loop.schedule(after: Self.initialSeconds * 1_000_000_000) { [weak self] in
+            guard let self, !mayServe, !member.isStopped else { return }
+            if !member.hasLeader || member.state.membership.members.count(where: { !$0.isLearner }) == 1 && member.raft.isLeader {
+                serveUnchecked([("reason", "no other voters form a majority with this member")], done)
+            }
+            serveOnceAlone(done)
+        }
     }
 
     private func attemptInitial(_ done: @escaping (String?) -> Void) {
         guard !member.isStopped else { return }
-        hashAllMembers { [self] own, responses in
-            guard let own else { return retryInitial(done) }
+        hashAllMembers(isMajorityEnough: true) { [self] own, responses in
+            guard let own else {
+                // A damaged record is repaired only once the member serves.
+                if member.catchUp.stage != .behind { noteInconclusive([("reason", "this member has no hash")], done) }
+                return retryInitial(done)
+            }
             let rule = majority(own, responses)
             reportFirstMismatch(rule, at: own.revision)
             switch rule.verdict {
             case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
             case .undecided where rule.skipped.isEmpty: done(Self.inconsistent)
             case _ where !rule.hasMajority:
-                // A member must be able to serve local calls without a quorum.
-                serveUnchecked(rule.skipped.map { ("\($0.member)", $0.reason) }, done)
+                noteInconclusive(rule.skipped.map { ("\($0.member)", $0.reason) }, done)
                 retryInitial(done)
             default:
                 mayServe = true
@@ -102,6 +117,11 @@ package final class CorruptionCheck {
                 done(nil)
             }
         }
+    }
+
+    private func noteInconclusive(_ reasons: [(String, String)], _ done: (String?) -> Void) {
+        inconclusiveAttempts += 1
+        if inconclusiveAttempts >= Self.initialAttemptsMax { serveUnchecked(reasons, done) }
     }
 
     private func serveUnchecked(_ reasons: [(String, String)], _ done: (String?) -> Void) {
@@ -115,7 +135,8 @@ package final class CorruptionCheck {
     /// connects.
     private func retryInitial(_ done: @escaping (String?) -> Void) {
         func connected() -> Int { others.count { member.transport?.activeSince($0.id) != nil } }
-        let (before, due) = (connected(), member.loop.now + member.settings.heartbeat << UInt64(min(initialRetries, 13)))
+        // Clients wait for a member that has not served yet, so its pauses stay short.
+        let (before, due) = (connected(), member.loop.now + member.settings.heartbeat << UInt64(min(initialRetries, mayServe ? 13 : 4)))
         initialRetries += 1
         func poll() {
             member.loop.schedule(after: member.settings.heartbeat) { [weak self] in
@@ -193,7 +214,8 @@ package final class CorruptionCheck {
             end(.compactions)
         }
         guard let own = hashes.first, !others.isEmpty else { return finish(asked) }
-        fetchHashes(at: own.revision) { [self] responses in
+        fetchHashes(at: own.revision) { [self] responses, isComplete in
+            guard isComplete else { return }
             // A member that no longer leads leaves this to the next leader.
             guard member.raft.isLeader, !member.isStopped else { return end(.compactions) }
             if evaluateCompactionHashes(own, responses) { finish(asked + 1) } else { compareNext(hashes.dropFirst(), asked: asked + 1) }
@@ -253,27 +275,32 @@ package final class CorruptionCheck {
 
     /// Hashes the current revision everywhere. This member's hash is nil if it is still catching up, or if a compaction or a snapshot
     /// has interrupted it.
-    private func hashAllMembers(_ done: @escaping (StoreHash?, [PeerHash]) -> Void) {
+    private func hashAllMembers(isMajorityEnough: Bool = false, _ done: @escaping (StoreHash?, [PeerHash]) -> Void) {
         member.catchUp.whenNotBehind { [self] failure in
-            if failure == nil { hashAllMembers(at: member.state.kv.currentRevision, done) } else { done(nil, []) }
+            guard failure == nil else { return done(nil, []) }
+            hashAllMembers(at: member.state.kv.currentRevision, isMajorityEnough: isMajorityEnough, done)
         }
     }
 
     /// The peers are asked after this member's hash, so that they have applied the revision, but after a second at the latest. Hashes
     /// are only comparable if they begin between the same two compactions.
-    private func hashAllMembers(at revision: Int64, _ done: @escaping (StoreHash?, [PeerHash]) -> Void) {
+    private func hashAllMembers(at revision: Int64, isMajorityEnough: Bool, _ done: @escaping (StoreHash?, [PeerHash]) -> Void) {
         var (own, peers, hasAsked) = (StoreHash?.none, [PeerHash](), false)
-        var unfinished = 2
-        func finishOne() {
-            unfinished -= 1
-            if unfinished == 0 { done(own, peers) }
+        var (isOwnComplete, arePeersComplete, isDone) = (false, false, false)
+        func finishIfPossible() {
+            // A member that hangs would otherwise delay the result by its whole timeout.
+            let isDecided = isMajorityEnough && !peers.isEmpty && own.map { majority($0, peers).hasMajority } == true
+            guard !isDone, isOwnComplete, arePeersComplete || isDecided else { return }
+            isDone = true
+            done(own, peers)
         }
         func askPeers() {
             guard !hasAsked, !member.isStopped else { return }
             hasAsked = true
-            fetchHashes(at: revision) {
-                peers = $0
-                finishOne()
+            fetchHashes(at: revision) { responses, isComplete in
+                peers = responses
+                arePeersComplete = isComplete
+                finishIfPossible()
             }
         }
         member.loop.schedule(after: 1_000_000_000, askPeers)
@@ -282,24 +309,27 @@ package final class CorruptionCheck {
             case .success(let hash): own = hash
             case .failure(let error): member.warn("corruption check failed to hash the local store", [("error", error.message)])
             }
+            isOwnComplete = true
             askPeers()
-            finishOne()
+            finishIfPossible()
         }
     }
 
-    /// Fetches the other members' hashes at a revision. Each result is a hash or an error.
-    private func fetchHashes(at revision: Int64, _ done: @escaping ([PeerHash]) -> Void) {
+    /// Fetches the other members' hashes at a revision. After each response, `update` gets a hash or an error for every one of them.
+    private func fetchHashes(at revision: Int64, _ update: @escaping ([PeerHash], _ isComplete: Bool) -> Void) {
         let others = others
-        guard let transport = member.transport, !others.isEmpty else { return done([]) }
-        var responses: [PeerHash] = []
+        guard let transport = member.transport, !others.isEmpty else { return update([], true) }
+        var responses: [PeerHash] = others.map { ($0.id, .failure(PeerFailure(description: "it has not responded yet"))) }
+        var missing = others.count
         let timeout = UInt64(StoreTimeout.seconds(7, storeBytes: member.store.usedBytes)) * 1_000_000_000
-        for other in others {
+        for (index, other) in others.enumerated() {
             let request = PeerRequest(
                 other.peerURLs, "/members/hashkv", body: Bytes("{\"revision\":\(revision)}".utf8),
                 contentType: "application/json", cluster: member.identity.cluster, timeout: timeout)
             transport.fetch(request) { result in
-                responses.append((other.id, result.flatMap { CorruptionCheck.hash(in: $0) }))
-                if responses.count == others.count { done(responses) }
+                responses[index].response = result.flatMap { CorruptionCheck.hash(in: $0) }
+                missing -= 1
+                update(responses, missing == 0)
             }
         }
     }
