@@ -26,6 +26,14 @@ import Testing
         #expect(throws: Never.self) { try limits.admitLargeRead("batch", underWay: 99) }
     }
 
+    @Test func `a client that retries large writes at once gets its rate`() throws {
+        var limits = ClientRateBuckets(try ClientLimitRules(["* bytes=1kB"]))
+        let admitted = (0..<UInt64(1_000)).count {
+            limits.charge("a", bytes: 2_000, ofRequest: 2_000, now: second + $0 * second / 100) == nil
+        }
+        #expect(admitted == 6)
+    }
+
     @Test func `large reads are counted through the JSON gateway, and for the keys of a lease`() throws {
         let loop = try EventLoop()
         let member = try LoopbackMember(loop, limits: try ClientLimitRules(["* reads=1"]))

@@ -26,13 +26,14 @@ final class ClientLimiter {
     }
 
     /// Charges the call to its client, and returns an error if a rate limit is exceeded. The cluster's own hosts are exempt.
-    func overLimit(_ caller: Caller, path: String) -> GRPCStatus? {
+    func overLimit(_ caller: Caller, path: String, requestBytes: Int) -> GRPCStatus? {
         guard limits != nil, let call = caller.call, let peer = server.peer(of: call), !peer.isHost else { return nil }
         let user = member.state.auth.isEnabled && caller.token != nil ? (try? member.state.identify(caller))?.user : nil
         let client = user.map { String(decoding: $0, as: UTF8.self) } ?? peer.commonName ?? peer.host
         // A connector would otherwise learn of no new member while its application uses up the limit.
         let isProbe = peer.isProbe && path == RPC.Cluster.memberList.path
-        return limits?.charge(client, isProbe: isProbe, bytes: server.takeTransferred(of: call), now: member.loop.now)
+        let bytes = server.takeTransferred(of: call)
+        return limits?.charge(client, isProbe: isProbe, bytes: bytes, ofRequest: UInt64(requestBytes), now: member.loop.now)
     }
 
     /// The server's own reads are not limited.

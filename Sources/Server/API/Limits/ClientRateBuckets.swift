@@ -91,22 +91,27 @@ struct ClientRateBuckets {
 
     /// Charges one request, plus the bytes transferred on the client's connection since its previous request. Returns nil if the request is
     /// admitted, otherwise the error for the client. Probes have a budget of their own, of the same size.
-    mutating func charge(_ client: String, isProbe: Bool = false, bytes: UInt64, now: UInt64) -> GRPCStatus? {
+    /// `ofRequest` of those bytes count only if the request is admitted. Otherwise a client that retries would never pay off its debt.
+    mutating func charge(_ client: String, isProbe: Bool = false, bytes: UInt64, ofRequest: UInt64 = 0, now: UInt64) -> GRPCStatus? {
         guard let limit = rules.limit(for: client) else { return nil }
         let account = Account(client: client, isProbe: isProbe)
         var budget = budgets[account] ?? TokenBucket(requests: Double(limit.requests ?? 0), bytes: Double(limit.bytes ?? 0), at: now)
         let seconds = Double(now &- budget.at) / 1e9
         budget.at = now
         var refusal: GRPCStatus?
+        let own = min(ofRequest, bytes)
         if let most = limit.requests {
             budget.requests = min(Double(most), budget.requests + Double(most) * seconds)
             if budget.requests < 1 { refusal = Self.refusal(client, "\(most) requests a second") }
         }
         if let most = limit.bytes {
-            budget.bytes = min(Double(most), budget.bytes + Double(most) * seconds) - Double(bytes)
+            budget.bytes = min(Double(most), budget.bytes + Double(most) * seconds) - Double(bytes - own)
             if budget.bytes < 0 { refusal = Self.refusal(client, "\(most) bytes a second") }
         }
-        if refusal == nil { budget.requests -= 1 }
+        if refusal == nil {
+            budget.requests -= 1
+            budget.bytes -= Double(own)
+        }
         if budgets.count >= Self.clientsMax, now &- sweptAt >= 1_000_000_000 {
             sweptAt = now
             budgets = budgets.filter { now &- $0.value.at < 1_000_000_000 }

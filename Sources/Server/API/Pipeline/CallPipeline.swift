@@ -76,7 +76,8 @@ package final class CallPipeline {
             guard lifetime.isOpen else { return }
         }
         let reply = isTracing ? tracing.traced(route.path, caller, message, reply) : reply
-        if let refusal = refusal(ofSize: message.byteCount) ?? learners.refusal(route.path, message) ?? refusal(of: caller, route.path) {
+        let size = message.byteCount
+        if let refusal = refusal(ofSize: size) ?? learners.refusal(route.path, message) ?? refusal(of: caller, route.path, bytes: size) {
             return member.respond(reply, .failure(refusal))
         }
         guard route.isWaiting else { return route.serve(caller, message, reply) }
@@ -121,10 +122,10 @@ package final class CallPipeline {
     }
 
     @inline(__always)
-    private func refusal(of caller: Caller, _ path: String, isStream: Bool = false) -> GRPCStatus? {
+    private func refusal(of caller: Caller, _ path: String, bytes: Int = 0, isStream: Bool = false) -> GRPCStatus? {
         // The clients of a leader that has exited reconnect during the failover, and Go's client would end their watches for good.
         if caller.requiresLeader, !member.hasLeader, !(isStream && member.peers.isFailingOver) { return EtcdError.noLeader }
-        return limiter.isEnabled ? limiter.overLimit(caller, path: path) : nil
+        return limiter.isEnabled ? limiter.overLimit(caller, path: path, requestBytes: bytes) : nil
     }
 
     /// Returns the lifetime of a call that may last for as long as its client stays.
