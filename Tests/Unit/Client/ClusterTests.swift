@@ -71,9 +71,7 @@ private func certificates(_ directory: String) throws {
         let anonymous = try Client(configuration)
         let refusal = await #expect(throws: ClientError.self) { try await anonymous.get("tls", timeout: .seconds(4)) }
         #expect(refusal?.code == .deadlineExceeded)
-        withKnownIssue("The client reports a TLS 1.3 alert that follows the handshake as EOF") {
-            #expect(refusal?.detail.contains("remote error: tls: certificate required") == true)
-        }
+        #expect(refusal?.detail.contains("remote error: tls: certificate required") == true, "\(refusal!.detail)")
 
         // Cleartext to a TLS port.
         let plain = try Client(ClientConfiguration(endpoints: ["http://127.0.0.1:\(server.clientPort)"]))

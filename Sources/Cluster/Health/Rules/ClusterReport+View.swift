@@ -262,6 +262,9 @@ extension ClusterReport {
                         + "Check the firewalls and the MTU, and whether its agent runs"
                     // A working member need not be replaced because its agent does not start.
                     offersEnrollment = true
+                } else if let reason = view.unreachable[name], reason.contains("server preface: remote error"), !view.agents.isEmpty {
+                    text = "the agent on \(name) does not accept this machine's certificate (\(reason))"
+                    offersEnrollment = true
                 } else if let reason = view.unreachable[name], reason.contains("certificate"), !view.agents.isEmpty {
                     text = "\(name) responds, but not with the certificates of this cluster's agents (\(reason))"
                     offersEnrollment = true

@@ -48,7 +48,11 @@ package struct ClusterView: Sendable {
     }
 
     /// An agent has refused the caller's certificate. With TLS 1.3, the caller may see only that the agent closed without a greeting.
-    package var isCallerRejected: Bool { unreachable.values.contains { $0.contains("certificate") || $0.contains("server preface: EOF") } }
+    package var isCallerRejected: Bool {
+        unreachable.values.contains { reason in
+            ["certificate", "server preface: EOF", "server preface: remote error"].contains { reason.contains($0) }
+        }
+    }
 
     /// Throws if the cluster may have a record that this view lacks.
     package func checkRecordIsKnown() throws(Refusal) {

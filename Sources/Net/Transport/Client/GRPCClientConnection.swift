@@ -166,9 +166,8 @@ package final class GRPCClientConnection: EventHandler {
         let shouldContinue = tls.receive(bytes, plain: &plain, cipher: &backlog)
         if state == .securing && tls.isEstablished { secured(tls) }
         if !plain.isEmpty && closing == nil { deliver(plain.rawSpan) }
-        if !shouldContinue {
-            if state == .securing { fail(Self.handshakeError(tls.failure ?? "EOF")) } else { lost("EOF") }
-        }
+        // Under TLS 1.3, the refusal of a client's certificate arrives after the handshake.
+        if !shouldContinue { lost(tls.failure ?? "EOF") }
     }
 
     private func deliver(_ bytes: RawSpan) {
