@@ -12,6 +12,7 @@ import re
 import shlex
 import shutil
 import signal
+import socket
 import subprocess
 
 import pytest
@@ -462,6 +463,17 @@ def test_a_backup_succeeds_although_compactions_overtake_its_copy(env, directory
         return backup.popen.poll() is not None
     until(compact_during_copies, "the backup does not end")
     backup.wait(0)
+
+
+def test_a_restore_checks_the_first_members_ports_beforehand(env, directory):
+    source = Deployment(env, f"{directory}/source", voters=1).bootstrap()
+    source.operator.ctl("snapshot", "save", f"{directory}/snapshot.db")
+    cluster = Deployment(env, f"{directory}/new", voters=1).enroll()
+    restore = ("restore", f"{directory}/snapshot.db", "--yes")
+    with socket.create_server((cluster.n1.address, cluster.n1.ports["client"])):
+        assert "n1 cannot listen on port" in cluster.operator.covey(*restore, code=3)
+    cluster.operator.covey(*restore)
+    cluster.operator.expect_keys()
 
 
 def test_a_restarted_worker_remembers_the_last_backup(env, directory):

@@ -39,7 +39,8 @@ extension Coordinator {
             .refused, text: "HOSTS: \(messages.joined(separator: "; ")).\nFor advice, run: \(Remedy.show(.preflight).command(file: file))")
     }
 
-    func checkCanStartMembers(on names: [String], _ inventory: Inventory) async throws(OperationError) {
+    /// A recovery must work on hosts in a poor state, so it checks only where the server will listen.
+    func checkCanStartMembers(on names: [String], _ inventory: Inventory, onlyAddresses: Bool = false) async throws(OperationError) {
         let failures = try await inventory.hosts.filter { names.contains($0.name) }.concurrently {
             [agents] host -> [(String, AgentPB.Check)] in
             let request = AgentPB.DescribeRequest(host, of: inventory)
@@ -54,7 +55,7 @@ extension Coordinator {
             "listen.address", "releases.exec", "data.link", "data.access", "data.sandbox", "data.log", "unit.start",
             HealthProblem.missingMount.rawValue,
         ]
-        let others = failures.filter { obstacles.contains($1.name) }
+        let others = failures.filter { onlyAddresses ? $1.name == "listen.address" : obstacles.contains($1.name) }
         var lines = others.map { "HOSTS: \($0): \($1.evidence.reported)." }
         if !others.isEmpty { lines.append("For advice, run: \(Remedy.show(.preflight).command(file: file))") }
         if !ports.isEmpty {
