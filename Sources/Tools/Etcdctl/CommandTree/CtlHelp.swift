@@ -50,6 +50,11 @@ struct CtlHelp {
     var globalOptions: String { "The following options can be passed to any command:\n\n" + commonLayout.globals }
 
     func show(_ path: [String], _ command: Command) {
+        defer {
+            if path.isEmpty, !console.isEtcdctl {
+                console.line("Without --endpoints, the cluster is that of --inventory FILE, --context NAME or ./cluster.yaml.")
+            }
+        }
         guard isCommonLayout else { return console.out(ownLayout.text(path, command)) }
         console.out(commonLayout.help(path, command))
         console.line("Use \"\(root.name) options\" for a list of global command-line options (applies to all commands).")
