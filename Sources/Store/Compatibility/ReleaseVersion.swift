@@ -2,7 +2,8 @@
 // the table.
 
 package enum ReleaseVersion {
-    package static let covey = "0.1.0"
+    /// Between releases, this is the next version with the suffix `-dev`.
+    package static let covey = "0.2.0-dev"
     package static let etcd = "\(CompatibilityVersion.standard.release)"
 
     #if arch(x86_64)

@@ -13,7 +13,7 @@ kept = []
 
 
 def debian_package(options):
-    path = options.package or max(Path(ROOT, ".build/package").glob("covey_*.deb"), default=None)
+    path = options.package or max(Path(ROOT, ".build/package").glob("covey_*.deb"), key=lambda file: file.stat().st_mtime, default=None)
     if not path or not os.path.exists(path) or not os.access(options.covey, os.X_OK):
         pytest.fail("the package or the binary is missing; run `make package`, or pass --package=FILE --covey=BINARY", pytrace=False)
     return Path(path).resolve()

@@ -39,6 +39,17 @@ private func binary(_ directory: String, _ version: String = "1.2.3", padding: S
         }
     }
 
+    @Test func `a development build is newer than the last release, and older than the next`() {
+        let builds = ["0.1.0", "0.2.0-dev", "0.2.0", "0.10.0"].map { version in
+            var manifest = good
+            manifest.version = version
+            return manifest
+        }
+        for (i, one) in builds.enumerated() {
+            for (j, other) in builds.enumerated() { #expect(one.isOlder(than: other) == (i < j), "\(one.version), \(other.version)") }
+        }
+    }
+
     @Test func `a public key is one line of text, and verifies only its own signatures`() throws {
         let key = try PrivateKey.generate(.ed25519)
         let line = try Ed25519PublicKeyEncoding.text(key)

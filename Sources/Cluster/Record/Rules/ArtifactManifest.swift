@@ -40,6 +40,7 @@ package struct ArtifactManifest: Sendable, Equatable {
         func numbers(_ version: String) -> [Int] {
             version.prefix { $0.isNumber || $0 == "." }.split(separator: ".").compactMap { Int($0) }
         }
+        guard numbers(version) != numbers(other.version) else { return version.contains("-") && !other.version.contains("-") }
         return numbers(version).lexicographicallyPrecedes(numbers(other.version))
     }
 
