@@ -104,6 +104,17 @@ def test_the_commands_of_the_templates_exist(binary):
     assert [problem for arguments in calls + [line.split() for line in alerts] for problem in problems(binary, arguments)] == []
 
 
+def test_the_tarball_has_every_document_that_it_links_to(binary, directory):
+    tarball = subprocess.run([ROOT / "Units/package/tarball", binary, directory], check=True, stdout=subprocess.PIPE, text=True).stdout
+    subprocess.run(["tar", "--extract", "--file", tarball.strip(), "--directory", directory], check=True)
+    (top,) = (path for path in Path(directory).glob("covey-v*") if path.is_dir())
+    assert (top / "README.md").read_text() == (ROOT / "README.md").read_text()
+    assert all((top / guide).exists() for guide in GUIDES)
+    for page in top.rglob("*.md"):
+        for target in re.findall(r"(?:\]\(|src=\"|href=\")(?![a-z]+:)([^)#\"\s]+)", FENCED.sub("", page.read_text())):
+            assert (page.parent / target).exists(), f"{page.relative_to(top)} links to {target}"
+
+
 def test_help_lists_every_command_with_examples_that_exist(binary):
     pages = subprocess.run([binary, "man"], stdout=subprocess.PIPE, text=True, check=True).stdout.split()
     commands = {page[len("covey-"):-2] for page in pages if page.startswith("covey-")}
