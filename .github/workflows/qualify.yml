@@ -1,9 +1,15 @@
-# Runs `make qualify` every week, in the container of test.yml. It has no etcd 3.6 or 3.7, and its report says so.
+# Runs `make qualify` every week and for releases, in the container of test.yml. It has no etcd 3.6 or 3.7, and its report says so.
 name: qualify
 on:
   schedule:
     - cron: "17 1 * * 6"
   workflow_dispatch:
+  workflow_call:
+    inputs:
+      artifact:
+        description: The artifact whose Debian package is tested, instead of a new build.
+        type: string
+        required: true
 permissions:
   contents: read
 jobs:
@@ -20,6 +26,13 @@ jobs:
           fetch-depth: 0  # the previous release is built from its commit
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory '*'
+      - if: inputs.artifact
+        uses: actions/download-artifact@v4
+        with:
+          name: ${{ inputs.artifact }}
+          path: .build/dist
+      - if: inputs.artifact
+        run: echo "PACKAGE=$(realpath .build/dist/covey_*.deb)" >> "$GITHUB_ENV"
       - name: Run two shards at a time
         run: |
           make qualify &
