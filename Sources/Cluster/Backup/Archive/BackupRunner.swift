@@ -594,8 +594,11 @@ package final class BackupRunner: Sendable {
 
     /// Writes the report at regular intervals, independently of slow work.
     private func report() async {
-        while !Task.isCancelled {
+        for second in 1... {
+            guard !Task.isCancelled else { return }
             writeReport()
+            // The allocator would keep the buffers of a backup until the next one.
+            if second % 30 == 0 { CurrentProcess.releaseFreeHeap() }
             try? await Task.sleep(nanoseconds: 1_000_000_000)
         }
     }
