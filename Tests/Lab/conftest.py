@@ -23,7 +23,8 @@ from systemdlab.lab import Lab
 FILE_ORDER = """
     manual_cluster bootstrap members self_healing_hosts operators crashes slow_hosts host_environment certificate_expiry drift member_data
     signals backups recovery remedies health rotation_and_upgrades hostile_hosts stale_inventory migration installation documents
-    networks real_hosts field_reports adoption directories total_loss previous_release transcripts transcript_of_mistakes
+    networks real_hosts field_reports adoption adopted_recovery directories total_loss previous_release transcripts
+    transcript_of_mistakes
 """.split()
 TESTBED = pytest.StashKey[Testbed]()
 

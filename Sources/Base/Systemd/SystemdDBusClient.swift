@@ -181,6 +181,12 @@ package final class InhibitorLock {
         return try number(path, "org.freedesktop.systemd1.Service", "ExecMainPID", "u") != 0
     }
 
+    /// The service's `User=`, which is empty for root.
+    package func user(of unit: String) throws(DBusError) -> String {
+        guard let path = try query("LoadUnit", unit, returning: "o") else { return "" }
+        return try text(path, "org.freedesktop.systemd1.Service", "User")
+    }
+
     /// Whether the last attempt to start the unit was refused because of one of its assertions.
     package func hasFailedAssertion(_ unit: String) throws(DBusError) -> Bool {
         guard let path = try loadedPath(of: unit), try number(path, Self.unitInterface, "AssertResult", "b") == 0 else { return false }

@@ -43,6 +43,8 @@ SITE = Suite("site", 4, is_disposable=True, lab=dict(data_megabytes=2048, packag
 ANSIBLE = Suite("ansible", 3, shard="drills-installation", lab=dict(README.lab, packages=("python3",)))
 # An existing etcd cluster that agents adopt.
 ADOPTED = Suite("adopted", 4, Adopted, etcd="etcd35")
+# The same, for drills after which its members are no longer adopted.
+ADOPTED_ONCE = Suite("adopted-once", 3, Adopted, etcd="etcd35", shard="drills-etcd", is_disposable=True, lab=ETCD34.lab)
 # The data and the log are on disks of their own.
 DISKS = Suite("disks", 4, shard="drills-installation")
 # Everything but a backup is lost. Each drill creates its own cluster.
@@ -52,7 +54,7 @@ PREVIOUS = Suite("previous-release", 4, Authenticated, shard="previous-release")
 # Writes docs/transcripts.
 TRANSCRIPTS = Suite("transcripts", 4, shard="drills-installation")
 
-SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, SITE, ANSIBLE, ADOPTED, DISKS, TOTAL_LOSS, PREVIOUS, TRANSCRIPTS]
+SUITES = [MANUAL, FLEET, *UPSTREAM, README, TUTORIAL, SITE, ANSIBLE, ADOPTED, ADOPTED_ONCE, DISKS, TOTAL_LOSS, PREVIOUS, TRANSCRIPTS]
 
 under_load = pytest.mark.usefixtures("load")
 

@@ -133,7 +133,9 @@ struct SimulatedPrograms: ProgramRunner, @unchecked Sendable {
     func configurationError(_ path: String, configuration bytes: [UInt8], copiedTo directory: String) -> String? { nil }
 
     /// The tool's own crashes are tested with the real one, so here it is atomic.
-    func runOfflineTool(_ binary: String, _ words: [String], writing directories: [String]) -> OfflineToolRunner.Response {
+    func runOfflineTool(_ binary: String, _ words: [String], writing directories: [String], as owner: OfflineToolRunner.Account?)
+        -> OfflineToolRunner.Response
+    {
         func option(_ name: String) -> String? { words.drop { $0 != name }.dropFirst().first }
         do {
             guard agent.isAlive else { throw OperationError(text: "the agent has ended") }

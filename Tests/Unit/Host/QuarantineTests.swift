@@ -36,8 +36,10 @@ import Testing
         #expect(try !quarantine().isChanged)
         let entry = try #require(try Quarantine(host.machine).entries().first)
         #expect(entry.name == "\(entry.time)-removed" && entry.operation == "a" && entry.data?.memberId == 0x77 && entry.bytes > 0)
-        #expect(try Quarantine(host.machine).open(entry.name).data == path)
-        for name in ["..", "../main", "1-other"] { #expect(failure { try Quarantine(host.machine).open(name) }?.kind == .refused) }
+        #expect(try Quarantine(host.machine).open(entry.name, for: nil).data == path)
+        for name in ["..", "../main", "1-other"] {
+            #expect(failure { try Quarantine(host.machine).open(name, for: nil) }?.kind == .refused)
+        }
     }
 
     @Test func `a separate log follows its data, even after a crash in between`() throws {
@@ -47,7 +49,7 @@ import Testing
         try host.putLog(member: 0x77, in: log)
         #expect(try quarantine().isChanged)
         let name = try #require(try Quarantine(host.machine).entries().first).name
-        let moved = try #require(try Quarantine(host.machine).open(name).wal)
+        let moved = try #require(try Quarantine(host.machine).open(name, for: nil).wal)
         try FileSystem.rename(moved, to: log)
         _ = try quarantine()
         #expect(try WALMemberIdentity(log: moved, on: LinuxDisk())?.member == MemberID(0x77) && FileSystem.names(in: log).isEmpty)
@@ -61,7 +63,7 @@ import Testing
         let path = try quarantine().evidence
         try host.begin(membership: .active())
         let name = try #require(try Quarantine(host.machine).entries().first).name
-        #expect(try Quarantine(host.machine).open(name) == (path, host.paths.root + "/wal/main.quarantine-" + name))
+        #expect(try Quarantine(host.machine).open(name, for: nil) == (path, host.paths.root + "/wal/main.quarantine-" + name))
     }
 
     @Test func `data is staged only if the plan ends the current timeline`() throws {

@@ -63,6 +63,17 @@ package struct AdoptedUnit {
         return [machine.paths.data(inventory)] + (inventory?.walDirectory.map { [machine.paths.root + $0] } ?? [])
     }
 
+    /// Nil unless the member is adopted. A unit may start etcd as another user than its own, so existing data decides.
+    var dataOwner: (user: UInt32, group: UInt32)? {
+        get throws(AgentError) {
+            guard try name != nil, machine.serverOwner != nil else { return nil }
+            if let status = try machine.perform({ try machine.disk.statusIfExists(dataDirectories[0] + "/member") }) {
+                return (status.user, status.group)
+            }
+            return try machine.perform { () throws(SupervisorError) in try machine.backend.account(machine.cluster) }
+        }
+    }
+
     /// The member is down, and its data is about to be changed by the server's user. Whose it was is written down first.
     package func takeDataOwnership() throws(AgentError) {
         guard try name != nil, let owner = machine.serverOwner else { return }

@@ -122,19 +122,19 @@ package final class Machine {
         try perform { try disk.makeDirectories(paths.configuration, mode: 0o755) }
     }
 
-    package func chownToServer(_ path: String) throws(AgentError) {
-        guard let owner = serverOwner else { return }
+    package func chownToServer(_ path: String, runningAs account: (user: UInt32, group: UInt32)? = nil) throws(AgentError) {
+        guard let owner = account ?? serverOwner else { return }
         try perform { try disk.setOwner(path, user: owner.user, group: owner.group) }
     }
 
     /// Creates a directory that the server may write to, unless it exists.
-    package func makeDataDirectory(_ path: String) throws(AgentError) {
+    package func makeDataDirectory(_ path: String, for account: (user: UInt32, group: UInt32)? = nil) throws(AgentError) {
         guard try !exists(path) else { return }
         try perform {
             try disk.makeDirectories(FileSystem.parent(of: path), mode: 0o755)
             try disk.makeDirectories(path)
         }
-        try chownToServer(path)
+        try chownToServer(path, runningAs: account)
     }
 
     /// etcd's packages close the directory above the data. Search permission does not reveal its entries.

@@ -41,6 +41,8 @@ package protocol ServiceBackend: BackupWorkerBackend {
     func missingParts() throws(SystemError) -> [String]
     /// Those of the host, outside the agent's sandbox. Nil if the supervisor cannot make a server depend on them.
     func mounts() throws(SystemError) -> MountTable?
+    /// The account that the member's unit names; nil if the server runs as the agent does.
+    func account(_ cluster: String) throws(SupervisorError) -> (user: UInt32, group: UInt32)?
     func lastStart(_ cluster: String) throws(SupervisorError) -> ServerStart
     /// The unit's files have changed.
     func reload() throws(SupervisorError)
@@ -76,6 +78,7 @@ package protocol ServiceBackend: BackupWorkerBackend {
 extension ServiceBackend {
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func mounts() throws(SystemError) -> MountTable? { nil }
+    package func account(_ cluster: String) throws(SupervisorError) -> (user: UInt32, group: UInt32)? { nil }
     package func lastStart(_ cluster: String) throws(SupervisorError) -> ServerStart { .made }
     package func tryStart(_ cluster: String) throws(SupervisorError) {}
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}

@@ -63,6 +63,14 @@ package final class SystemdBackend: ServiceBackend {
         }
     }
 
+    package func account(_ cluster: String) throws(SupervisorError) -> (user: UInt32, group: UInt32)? {
+        let unit = try unit(cluster)
+        let name = try withBus { bus throws(DBusError) in try bus.user(of: unit) }
+        if let number = name.isEmpty ? 0 : UInt32(name) { return (number, number) }
+        guard let ids = SystemAccount.ids(name) else { throw SupervisorError(description: "\(unit) runs as \(name), who does not exist") }
+        return ids
+    }
+
     package func missingParts() throws(SystemError) -> [String] {
         try InstalledUnits.missing().map(\.path) + (SystemAccount.ids("covey") == nil ? ["the user covey"] : [])
     }

@@ -22,6 +22,8 @@ package struct MemberDataPaths: Sendable {
     package var data: String
     /// The directory of the log, if it is not in the data directory.
     var wal: String?
+    /// Whose the data is, if an adopted unit runs the member. That unit also starts the next timeline.
+    package let owner: OfflineToolRunner.Account?
     /// The inventory with which the server will be started.
     private let target: Inventory?
     private let formats: DataFormatSupport
@@ -42,8 +44,9 @@ package struct MemberDataPaths: Sendable {
             isUnit
             ? machine.paths.root + HostFileRenderer.ackWatermarkFile(machine.cluster) : machine.paths.ackWatermarkDirectory + "/watermark"
         environment = machine.environment
+        owner = try AdoptedUnit(machine).dataOwner
         isSourceQuarantined = !quarantined.isEmpty
-        source = isSourceQuarantined ? try Quarantine(machine).open(quarantined) : (data, wal)
+        source = isSourceQuarantined ? try Quarantine(machine).open(quarantined, for: owner ?? machine.serverOwner) : (data, wal)
     }
 
     package var member: String { data + "/member" }
@@ -64,9 +67,9 @@ package struct MemberDataPaths: Sendable {
             return .failure(AgentError(.refused, "data directory is missing"))
         }
         var words = ["inspect", source.data, "-w", "json"] + (source.wal.map { ["--wal-dir", $0] } ?? [])
-        // The watermark belongs to the current member.
-        if !isSourceQuarantined { words += ["--ack-watermark-file", ackWatermarkFile] }
-        let response = runTool(words, writing: sourceDirectories)
+        // The watermark belongs to the current member, and etcd keeps none.
+        if !isSourceQuarantined, owner == nil { words += ["--ack-watermark-file", ackWatermarkFile] }
+        let response = runTool(words, writing: sourceDirectories, as: owner)
         guard response.succeeded else { return .failure(AgentError(.refused, response.errorMessage)) }
         guard let json = try? JSONValue(parsing: response.output), let offlineState = OfflineMemberState(json) else {
             return .failure(AgentError(.refused, "data directory is unreadable"))
@@ -74,8 +77,10 @@ package struct MemberDataPaths: Sendable {
         return .success(offlineState)
     }
 
-    private func runTool(_ words: [String], writing directories: [String]) -> OfflineToolRunner.Response {
-        environment.programs.runOfflineTool(environment.packagedBinary, words, writing: directories)
+    private func runTool(_ words: [String], writing directories: [String], as owner: OfflineToolRunner.Account?)
+        -> OfflineToolRunner.Response
+    {
+        environment.programs.runOfflineTool(environment.packagedBinary, words, writing: directories, as: owner)
     }
 
     private func formatOption() throws(ReleaseError) -> String { "--data-format=\(try formats.formatForNewData(target))" }
@@ -103,7 +108,7 @@ package struct MemberDataPaths: Sendable {
         do throws(ReleaseError) { words.append(target?.engine.binary != nil ? "--for-etcd" : try formatOption()) } catch {
             return "\(error)"
         }
-        let response = runTool(words, writing: directories + (isSourceQuarantined ? sourceDirectories : []))
+        let response = runTool(words, writing: directories + (isSourceQuarantined ? sourceDirectories : []), as: owner)
         return response.succeeded ? nil : response.errorMessage
     }
 }
@@ -121,7 +126,8 @@ extension MemberDataPaths {
     package func convert(to engine: String) -> String? {
         var words = [engine == "covey" ? "import" : "export", data, "--in-place"] + (wal.map { ["--source-wal-dir", $0] } ?? [])
         do throws(ReleaseError) { if engine == "covey" { words.append(try formatOption()) } } catch { return "\(error)" }
-        let response = runTool(words, writing: directories)
+        // By now the data belongs to the server's user.
+        let response = runTool(words, writing: directories, as: nil)
         return response.succeeded ? nil : response.errorMessage
     }
 }

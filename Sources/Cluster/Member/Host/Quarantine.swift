@@ -157,12 +157,12 @@ package struct Quarantine {
         return try machine.disk.names(in: path).reduce(0) { $0 &+ (try size("\(path)/\($1)", depth: depth + 1)) }
     }
 
-    /// Makes an entry readable for the offline tool, which runs as the server's user, and returns its directories.
-    func open(_ name: String) throws(AgentError) -> (data: String, wal: String?) {
+    /// Makes an entry readable for the offline tool, which runs as `owner`, and returns its directories.
+    func open(_ name: String, for owner: (user: UInt32, group: UInt32)?) throws(AgentError) -> (data: String, wal: String?) {
         guard let (entry, log) = try allEntries().first(where: { $0.entry.name == name }) else {
             throw AgentError(.refused, "\(machine.name) has no quarantine entry \"\(name.reported)\"; see: \(Remedy.show(.quarantine))")
         }
-        if let owner = machine.serverOwner {
+        if let owner {
             for path in [FileSystem.parent(of: entry.path), entry.path, entry.path + "/member"] {
                 try machine.makeParentTraversable(of: path)
             }

@@ -35,7 +35,7 @@ struct ReceiveBackupStep: SynchronousStep {
     mutating func act() throws(AgentError) -> String {
         guard let backup = request.newCluster.backup else { return "" }
         let places = try MemberDataPaths(machine)
-        try machine.makeDataDirectory(places.data)
+        try machine.makeDataDirectory(places.data, for: places.owner)
         let file = places.received(backup.sha256)
         // A restore that was killed and not resumed has left its backup.
         try machine.perform {
@@ -50,7 +50,7 @@ struct ReceiveBackupStep: SynchronousStep {
                 .refused, "\(machine.name): \(places.data) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed")
         }
         try machine.perform { try machine.disk.apply(.append(file, [])) }
-        try machine.chownToServer(file)
+        try machine.chownToServer(file, runningAs: places.owner)
         return "\(received) of \(backup.bytes) bytes received"
     }
 }

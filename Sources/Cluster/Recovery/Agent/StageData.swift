@@ -45,7 +45,7 @@ struct StageRecoveryDataStep: LongRunningStep {
     func begin() throws(AgentError) -> Plan {
         let places = try MemberDataPaths(machine, quarantined: newCluster.quarantined)
         if newCluster.copiesMemberData { try machine.requireServerStopped() }
-        for directory in places.directories { try machine.makeDataDirectory(directory) }
+        for directory in places.directories { try machine.makeDataDirectory(directory, for: places.owner) }
         // Data of an earlier attempt.
         _ = try machine.discardStagedData(places)
         return Plan(places: places, newCluster: newCluster)

@@ -1,11 +1,13 @@
 // Runs `covey util` on a member's data, in a separate process and as the data's owner. Damaged data then cannot crash the agent, and
-// untrusted files are never parsed as root.
+// untrusted files are parsed as root only if an adopted etcd does that already.
 //
 // Under systemd it runs in a transient unit without a network, which may write only below the given directories.
 
 import Linux
 
 package struct OfflineToolRunner: Sendable {
+    package typealias Account = (user: UInt32, group: UInt32)
+
     package struct Response: Sendable, Equatable {
         package var succeeded: Bool
         /// Standard output and standard error together.
@@ -35,24 +37,28 @@ package struct OfflineToolRunner: Sendable {
         self.isUnit = isUnit
     }
 
-    /// Blocks until the command has ended.
-    package func run(_ words: [String], writing directories: [String] = []) -> Response {
+    /// Blocks until the command has ended. `owner` replaces the user covey.
+    package func run(_ words: [String], writing directories: [String] = [], as owner: Account? = nil) -> Response {
         // One stream for both, because the response includes error messages.
         let command = ["/bin/sh", "-c", "exec \"$@\" 2>&1", "sh", binary, "util"] + words
         do throws(SystemError) {
-            let result = try PipedProcess.run(isUnit ? Self.transientUnitArguments(writing: directories) + command : command, input: [])
+            let result = try PipedProcess.run(
+                (isUnit ? Self.transientUnitArguments(writing: directories, as: owner) : []) + command, input: [])
             return Response(isGood: result.outcome == .exited(0), output: String(decoding: result.output, as: UTF8.self))
         } catch { return Response(isGood: false, output: "Error: \(error)") }
     }
 
-    package static func transientUnitArguments(writing directories: [String]) -> [String] {
+    private static func transientUnitArguments(writing directories: [String], as owner: Account?) -> [String] {
+        // An etcd that runs as root often has a data directory of another user's.
+        let capabilities = owner?.user == 0 ? "CAP_DAC_OVERRIDE" : ""
+        let account = owner.map { ["User=\($0.user)", "Group=\($0.group)"] } ?? ["User=covey", "Group=covey"]
         let rules = [
-            "User=covey", "Group=covey", "UMask=0077", "Slice=covey.slice", "Nice=5", "IOWeight=50", "LimitCORE=0", "NoNewPrivileges=yes",
-            "CapabilityBoundingSet=", "PrivateNetwork=yes", "PrivateDevices=yes", "PrivateTmp=yes", "ProtectSystem=strict",
+            "UMask=0077", "Slice=covey.slice", "Nice=5", "IOWeight=50", "LimitCORE=0", "NoNewPrivileges=yes",
+            "CapabilityBoundingSet=\(capabilities)", "PrivateNetwork=yes", "PrivateDevices=yes", "PrivateTmp=yes", "ProtectSystem=strict",
             "ProtectHome=yes", "ProtectKernelTunables=yes", "ProtectControlGroups=yes", "RestrictSUIDSGID=yes", "RestrictNamespaces=yes",
             "InaccessiblePaths=-/etc/covey",
         ]
         return ["systemd-run", "--quiet", "--wait", "--pipe", "--collect", "--service-type=exec"]
-            + rules.map { "--property=\($0)" } + directories.map { "--property=ReadWritePaths=\($0)" } + ["--"]
+            + (account + rules).map { "--property=\($0)" } + directories.map { "--property=ReadWritePaths=\($0)" } + ["--"]
     }
 }

@@ -66,6 +66,6 @@ package struct DataFormatSupport: Sendable {
     }
 
     private func ask(_ release: InstalledRelease, about format: Int) -> OfflineToolRunner.Response {
-        environment.programs.runOfflineTool(store.path(release), ["import", "--data-format=\(format)", "--help"], writing: [])
+        environment.programs.runOfflineTool(store.path(release), ["import", "--data-format=\(format)", "--help"], writing: [], as: nil)
     }
 }

@@ -16,7 +16,8 @@ import Rules
 package protocol ProgramRunner: Sendable {
     func firstLine(_ path: String) -> String?
     func configurationError(_ path: String, configuration bytes: [UInt8], copiedTo directory: String) throws(PKIError) -> String?
-    func runOfflineTool(_ binary: String, _ words: [String], writing directories: [String]) -> OfflineToolRunner.Response
+    func runOfflineTool(_ binary: String, _ words: [String], writing directories: [String], as owner: OfflineToolRunner.Account?)
+        -> OfflineToolRunner.Response
 }
 
 package enum BinarySandbox: ProgramRunner {
@@ -53,8 +54,10 @@ package enum BinarySandbox: ProgramRunner {
         }
     }
 
-    package func runOfflineTool(_ binary: String, _ words: [String], writing directories: [String]) -> OfflineToolRunner.Response {
-        OfflineToolRunner(binary: binary, isUnit: self == .unit).run(words, writing: directories)
+    package func runOfflineTool(_ binary: String, _ words: [String], writing directories: [String], as owner: OfflineToolRunner.Account?)
+        -> OfflineToolRunner.Response
+    {
+        OfflineToolRunner(binary: binary, isUnit: self == .unit).run(words, writing: directories, as: owner)
     }
 
     private func execute(_ path: String, _ words: [String]) -> (outcome: ChildProcess.Outcome, line: String?)? {
