@@ -821,6 +821,32 @@ def test_clients_that_trust_only_the_root_accept_the_certificates_of_an_issuing_
 
 
 @long
+def test_a_restore_says_when_the_agents_need_a_former_password(env, directory):
+    def log_in(login):
+        path = cluster.n1.root / "etc/covey/backup/main.login"
+        path.parent.mkdir(exist_ok=True)
+        path.touch(0o600)
+        path.write_text(login)
+
+    cluster, _, ca, _ = with_external_certificates(env, directory, voters=1)
+    operator, given = cluster.operator, f"{cluster.n1.root}{directory}/pki/client"
+    operator.ctl("user", "add", "root:former")
+    operator.ctl("auth", "enable")
+    operator.ctl("snapshot", "save", "snapshot.db")
+    operator.ctl("user", "add", "admin:present")
+    operator.ctl("user", "grant-role", "admin", "root")
+    log_in("admin:present")
+    ca.issue(given, "/CN=n1", days=365)
+    until(lambda: cluster.n1.credentials("client").field("subject").endswith("n1"), "the agent keeps its certificate")
+    operator.wait_until_healthy(["n1"])
+    assert "Passwords go back too" in operator.covey("restore", "snapshot.db", code=3)
+    assert "main.login" in operator.covey("restore", "snapshot.db", "--yes", code=4)
+    log_in("root:former")
+    operator.covey("op", "resume", "--yes")
+    operator.expect_keys()
+
+
+@long
 def test_no_change_gives_the_members_names_that_the_root_does_not_allow(env, directory):
     names = ",".join("permitted;DNS:" + name for name in ("localhost", "n1", "n2", "n3", "n4", "corp.test"))
     root = create_ca(f"{directory}/root", "nameConstraints=critical," + names)

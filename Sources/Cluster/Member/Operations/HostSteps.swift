@@ -134,8 +134,10 @@ package struct HostSteps: Sendable {
         var member: MemberView?
         try await operation.wait(seconds: operation.storeTimeout(seconds: seconds), "\(host) is not healthy", of: host) {
             member = await operation.coordinator.reader.probeMembers([host]).members[host]
-            // With client certificates, a refusal is temporary.
-            return member?.isHealthy == true || member?.isLoginRefused == true && operation.inventory.clientCA.isNone
+            // With client certificates, a refusal is temporary. But external ones may need a password, which restored data may lack.
+            let isRestored = operation.inventory.clientCA.externalDirectory != nil && operation.record.membership?.isClosed == true
+            let isRefusalFinal = operation.inventory.clientCA.isNone || isRestored && operation.voters == [host]
+            return member?.isHealthy == true || member?.isLoginRefused == true && isRefusalFinal
         }
         guard member?.isHealthy != true else { return }
         throw OperationError(

@@ -323,12 +323,13 @@ extension OperatorSession {
     /// What applications lose besides data if the cluster goes back in time.
     func restoreNotice(leasedKeys: [(prefix: String, count: Int64)]?, areDropped: Bool, _ view: ClusterView) -> String {
         // etcd waits for the log index in a token before it checks the token, and the restored log starts again.
-        let keepsTokens =
-            inventory.engine != .covey
-            && (inventory.enablesAuthentication || view.members.values.contains(where: \.isAuthenticationEnabled))
+        let authenticates = inventory.enablesAuthentication || view.members.values.contains(where: \.isAuthenticationEnabled)
+        let keepsTokens = inventory.engine != .covey && authenticates
+        let mayUseLogin = authenticates && (inventory.clientCA.isNone || inventory.clientCA.externalDirectory != nil)
+        let login = "  - Passwords go back too. If the agents use a login, the cluster stays DOWN until they have the one of that time.\n"
         let tokens = "  - Afterwards, RESTART every client that has a password, such as Patroni: etcd never answers an old token.\n"
         return LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
-            + (keepsTokens ? tokens : "")
+            + (keepsTokens ? tokens : "") + (mayUseLogin ? login : "")
             + (Applications(view, now: runtime.now)?.restoreNotice ?? "")
     }
 }
