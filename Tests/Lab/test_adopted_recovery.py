@@ -1,5 +1,7 @@
 """Disaster recovery while the members still run under their own unit, whose user owns the data."""
 
+import re
+
 import pytest
 
 from drills.adoption import ETCD, ETCD_DATA
@@ -36,9 +38,7 @@ def test_an_adopted_cluster_is_recovered(cluster, loss):
             sh(host, f"systemctl stop {ETCD}; rm -r {ETCD_DATA}")
         output = fleet.operate("restore", snapshot, "--yes")
 
-    waiting = [host for host in fleet.hosts if f"covey member add {host.name}" in output]
-    assert len(waiting) == 2, output
-    for host in waiting:
-        fleet.operate("member", "add", host.name, "--yes")
+    assert "covey apply" not in output
+    fleet.operate("member", "add", re.search(r"covey member add (\w+)", output)[1], "--yes")
     fleet.wait_status_healthy()
     assert stored(fleet, b"before").keys() == keys.keys()

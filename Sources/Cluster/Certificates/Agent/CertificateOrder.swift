@@ -55,7 +55,7 @@ struct CertificateOrder: Sendable {
         let leaf = chain[0]
         // Not every issuer backdates, and its clock may be slightly ahead.
         if case let early = leaf.notBefore - now, (1...3).contains(early) { await environment.runtime.sleep(.seconds(early)) }
-        if let problem = kind.problem(chain, key, trusted: trusted, me, inventory, now: now) {
+        if let problem = kind.problem(chain, key, trusted: trusted, me, inventory, now: now, names: names) {
             throw IssuerError("the certificate was rejected: \(problem)")
         }
         // With authentication on, the common name is the user.

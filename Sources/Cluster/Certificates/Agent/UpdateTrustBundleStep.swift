@@ -102,7 +102,7 @@ struct UpdateTrustBundleStep: SynchronousStep {
             for kind in CertificateKind.allCases where kind.ca == role {
                 let chain = try machine.pki.certificates("\(machine.paths.tls)/\(kind.rawValue).crt")
                 // A missing name is not the bundle's fault, and the certificate that adds it may need this bundle first.
-                if let problem = kind.problem(chain, nil, trusted: caSet, me, inventory, now: machine.now, checksNames: false) {
+                if let problem = kind.problem(chain, nil, trusted: caSet, me, inventory, now: machine.now, names: []) {
                     throw PKIError.library(what: "this host's \(kind.rawValue) certificate", reason: "\(problem) under the new CA bundle")
                 }
             }

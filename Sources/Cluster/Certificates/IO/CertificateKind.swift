@@ -32,6 +32,14 @@ package enum CertificateKind: String, Sendable, CaseIterable {
         return names.filter { seen.insert($0).inserted }
     }
 
+    /// Covey calls a member only by its address, so it does not reject a certificate of the user's that lacks the other usual names.
+    package func requiredNames(_ host: Inventory.Host, _ inventory: Inventory) -> [String] {
+        let all = names(host, inventory)
+        guard ca.settings(inventory).externalDirectory != nil else { return all }
+        let optional = [host.name] + (self == .server ? Self.loopbackNames : [])
+        return all.filter { $0 == host.address(ca) || !optional.contains($0) }
+    }
+
     private static let loopbackNames = ["localhost", "127.0.0.1", "::1"]
 
     /// The names in a server's certificate besides those of the hosts, such as a load balancer's.
@@ -75,13 +83,13 @@ package enum CertificateKind: String, Sendable, CaseIterable {
     /// Why the certificate cannot be used on this host; nil if it can. `key` is nil if the key is on another machine.
     package func problem(
         _ chain: [Certificate], _ key: PrivateKey?, trusted: [Certificate], _ host: Inventory.Host,
-        _ inventory: Inventory, now: Int64, checksNames: Bool = true
+        _ inventory: Inventory, now: Int64, names: [String]? = nil
     ) -> String? {
         guard let leaf = chain.first else { return "is missing" }
         if let key, !leaf.belongs(to: key) { return "does not match its private key" }
         if leaf.notAfter <= now { return "has expired" }
         if leaf.notBefore > now { return "is not valid yet; check for clock skew" }
-        if checksNames, let missing = names(host, inventory).first(where: { !leaf.isValid(forHost: $0) }) {
+        if let missing = (names ?? requiredNames(host, inventory)).first(where: { !leaf.isValid(forHost: $0) }) {
             return "is not valid for \(missing)"
         }
         return CertificateChainVerifier.verificationError(chain, trusted: trusted, usages: usages, at: now)

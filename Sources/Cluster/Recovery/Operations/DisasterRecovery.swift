@@ -453,9 +453,11 @@ package struct DisasterRecovery: EmergencyProcedure {
         }
         let missing = operation.inventory.voters.map(\.name).filter { !operation.voters.contains($0) && !spec.distrusted.contains($0) }
         guard !missing.isEmpty else { return }
+        // That command adds all absent voters.
+        let remedy = missing.first { operation.inventory.adoptedUnit(of: $0) != nil }.map { Remedy.add(host: $0) } ?? .apply
         operation.console.log(
-            "not rejoined: \(missing.joined(separator: ", ")); when they are reachable again, with or without their old data, run: "
-                + Remedy.apply.command(file: operation.coordinator.file))
+            "not rejoined: \(missing.joined(separator: ", ")); once they are reachable, with or without their old data, run: "
+                + remedy.command(file: operation.coordinator.file))
     }
 
     // MARK: Aborting
