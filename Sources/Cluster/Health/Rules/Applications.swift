@@ -557,7 +557,7 @@ package struct Applications {
             guard let name = credential.application, let ca = credential.cas.first, credential.notAfter > now, !isTrusted(ca) else {
                 return nil
             }
-            let text = "the certificate of \(name) is from a CA that no member trusts"
+            let text = "the certificate of \(name) is from a CA that has left the members' bundle"
             return Symptom(.applicationAccess, .degraded, text, remedies(forCopyOf: name))
         }
     }
