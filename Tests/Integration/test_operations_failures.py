@@ -342,7 +342,7 @@ def test_operations_work_with_authentication(env, directory, kind, enabled_by):
         # Restoring this snapshot must not switch authentication off.
         operator.ctl("snapshot", "save", "snapshot.db", host=cluster.n1)
         operator.configure(auth="{enabled: true}")
-        assert "enable authentication" in operator.covey("apply", "--soak", "0s")
+        assert "enable authentication" in operator.covey("apply", "--soak", "0s", "--yes")
         operator.ctl("auth", "disable")
         operator.follow(operator.wait_for_status("DEGRADED")["remedies"][0])
 
