@@ -237,6 +237,13 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(AdoptionDraft("main", members).refusals.first?.hasPrefix("kv1 has --client-crl-file") == true)
     }
 
+    @Test(arguments: ["", "ETCD_CLIENT_CERT_AUTH=false"])
+    func `no migration switches on the authentication by certificates`(setting: String) {
+        var members = Self.three
+        members[1].process?.environment.replace(["ETCD_CLIENT_CERT_AUTH=true"], with: [setting])
+        #expect(AdoptionDraft("main", members).refusals.map { $0.hasPrefix("kv2 runs without --client-cert-auth") } == [true])
+    }
+
     @Test func `a flag that an inventory cannot express is reported`() {
         var members = Self.three
         members[0].process?.arguments = ["--cipher-suites=TLS_AES_128_GCM_SHA256"]

@@ -150,6 +150,12 @@ private struct AdoptCommand {
                 throw OperationError(text: "cannot connect to \(url.host) port \(port): \(error.reason)")
             }
         }
+        if case .failure(let error)? = response, "\(error)".contains("user name is empty") {
+            throw OperationError(
+                .refused,
+                text: "authentication is on, and the members take no user from --cert. If they use TLS, they run without "
+                    + "--client-cert-auth. \(AdoptionDraft.adviceOnCertificateAuthentication)")
+        }
         let found = try response?.get() ?? []
         let members = found.map {
             AdoptionDraft.Member(name: $0.name, peerURLs: $0.peerURLs, clientURLs: $0.clientURLs, isLearner: $0.isLearner)
