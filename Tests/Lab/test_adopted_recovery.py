@@ -39,6 +39,6 @@ def test_an_adopted_cluster_is_recovered(cluster, loss):
         output = fleet.operate("restore", snapshot, "--yes")
 
     assert "covey apply" not in output
-    fleet.operate("member", "add", re.search(r"covey member add (\w+)", output)[1], "--yes")
+    fleet.operate("member", "add", re.findall(r"covey member add (\w+)", output)[-1], "--yes")
     fleet.wait_status_healthy()
     assert stored(fleet, b"before").keys() == keys.keys()

@@ -328,8 +328,10 @@ extension OperatorSession {
         let mayUseLogin = authenticates && (inventory.clientCA.isNone || inventory.clientCA.externalDirectory != nil)
         let login = "  - Passwords go back too. If the agents use a login, the cluster stays DOWN until they have the one of that time.\n"
         let tokens = "  - Afterwards, RESTART every client that has a password, such as Patroni: etcd never answers an old token.\n"
+        let isAdopted = inventory.voters.count { inventory.adoptedUnit(of: $0.name) != nil } > 1
+        let alone = "  - The other adopted members do not rejoin by themselves. Afterwards, run: \(Remedy.add(host: "HOST"))\n"
         return LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
-            + (keepsTokens ? tokens : "") + (mayUseLogin ? login : "")
+            + (keepsTokens ? tokens : "") + (mayUseLogin ? login : "") + (isAdopted ? alone : "")
             + (Applications(view, now: runtime.now)?.restoreNotice ?? "")
     }
 }
