@@ -312,6 +312,21 @@ def test_adoption_takes_no_ssh_options_and_no_yaml_from_a_member(env, directory)
     assert "signal: 9" in adopt("m1", "/var/lib/etcd", code=3) and not operator.file.exists()
 
 
+def test_adoption_logs_in_if_no_certificate_names_a_user(env, directory):
+    env.require("etcd35")
+    operator, address = Machine(env.covey, directory), free_subnet() + ".1"
+    client, peer = ("http://%s:%d" % (address, port) for port in free_ports(2))
+    Process(
+        [*env.commands["etcd35"], "--name=m1", f"--data-dir={directory}/data", "--initial-cluster=m1=" + peer, "--listen-client-urls", client,
+         "--advertise-client-urls", client, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer], operator.directory / "log")
+    ctl = ("covey", "ctl", "--endpoints", client)
+    until(lambda: operator.run(*ctl, "user", "add", "root:secret", code=(0, 1)).code == 0, "the member does not serve")
+    operator.run(*ctl, "auth", "enable")
+    adopt = ("covey", "adopt", client, "--remote-shell", "false HOST")
+    assert "ETCDCTL_USER" in operator.run(*adopt, code=3)
+    assert "the settings of m1 cannot be discovered" in operator.run(*adopt, code=3, variables={"ETCDCTL_USER": "root:secret"})
+
+
 # Operators
 
 

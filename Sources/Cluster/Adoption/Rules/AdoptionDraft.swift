@@ -237,12 +237,11 @@ package struct AdoptionDraft: Sendable, Equatable {
         certificates[member.name] = found
         // Covey's members always have it, so a migration or a replacement would switch it on unannounced.
         guard found["client-ca.crt"] != nil, !["1", "t", "true"].contains(settings["client-cert-auth"]?.lowercased() ?? "") else { return }
-        refusals.append("\(member.name) runs without --client-cert-auth. \(Self.adviceOnCertificateAuthentication)")
+        refusals.append(
+            "\(member.name) runs without --client-cert-auth, which Covey needs. With authentication, it makes a certificate's common name "
+                + "a user, and CUTS OFF clients of the JSON gateway, such as Patroni, whose certificate has one. First give those a "
+                + "certificate without a common name, and then set the flag")
     }
-
-    package static let adviceOnCertificateAuthentication =
-        "Covey needs it. With authentication, it makes a certificate's common name a user, and CUTS OFF clients of the JSON gateway, such "
-        + "as Patroni, whose certificate has one. First give those a certificate without a common name, and then set the flag"
 
     /// Flags that need no remark: the inventory covers them, or they only concern bootstrap, logging or metrics.
     private static let known: Set<String> = [

@@ -138,6 +138,10 @@ private struct AdoptCommand {
         let responses = BlockingQueue<Result<[ClusterMember], ClientError>>()
         var configuration = ClientConfiguration(endpoints: endpoints, timeout: .seconds(10))
         configuration.tls = credentials.tls
+        // Newer releases of etcd show their members only to a user.
+        if let login = ProcessEnvironment["ETCDCTL_USER"], let colon = login.firstIndex(of: ":") {
+            configuration.credentials = .init(user: String(login[..<colon]), password: String(login[colon...].dropFirst()))
+        }
         let client = try Client(configuration)
         Task {
             do throws(ClientError) { responses.push(.success(try await client.members())) } catch { responses.push(.failure(error)) }
@@ -153,8 +157,7 @@ private struct AdoptCommand {
         if case .failure(let error)? = response, "\(error)".contains("user name is empty") {
             throw OperationError(
                 .refused,
-                text: "authentication is on, and the members take no user from --cert. If they use TLS, they run without "
-                    + "--client-cert-auth. \(AdoptionDraft.adviceOnCertificateAuthentication)")
+                text: "authentication is on, and no certificate names a user. Set ETCDCTL_USER=USER:PASSWORD, and run the command again")
         }
         let found = try response?.get() ?? []
         let members = found.map {
