@@ -192,7 +192,8 @@ private struct RestoreBackupCommand {
                     "leasedKeys": .object(backup.leasedKeys.map { .init($0.prefix, .number($0.count)) }),
                 ])
             }
-            TerminalOutput.data(text)
+            let losses = Applications(view, now: session.runtime.now)?.losses(under: command.inventory, isGradual: false) ?? []
+            TerminalOutput.data(text + Impact(losses: losses).text)
             return 0
         }
         session.console.show(text)
