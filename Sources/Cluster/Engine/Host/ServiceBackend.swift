@@ -24,6 +24,21 @@ extension BackupWorkerBackend {
     package func backupWorkerFailure(_ cluster: String) throws(SupervisorError) -> String? { nil }
 }
 
+package protocol HealthCheckBackend: AnyObject {
+    /// Enables the periodic health check on this host. `ServiceBackend.setEnabled` includes it.
+    func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError)
+    /// What keeps the host from being monitored, now or after a reboot. `ServiceBackend.setEnabled` repairs it.
+    func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String]
+    /// Runs that check now, if it is enabled.
+    func runHealthCheck(_ cluster: String) throws(SupervisorError)
+}
+
+extension HealthCheckBackend {
+    package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
+    package func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String] { [] }
+    package func runHealthCheck(_ cluster: String) throws(SupervisorError) {}
+}
+
 /// The last start of a server since its host has booted.
 package enum ServerStart: Sendable {
     case never, made
@@ -31,7 +46,7 @@ package enum ServerStart: Sendable {
     case refused
 }
 
-package protocol ServiceBackend: BackupWorkerBackend {
+package protocol ServiceBackend: BackupWorkerBackend, HealthCheckBackend {
     /// `systemd` or `processes`.
     var name: String { get }
     func state(_ cluster: String) throws(SupervisorError) -> AgentPB.UnitState
@@ -55,12 +70,6 @@ package protocol ServiceBackend: BackupWorkerBackend {
     func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// The unit alone: it starts with the host, or does not.
     func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError)
-    /// Enables the periodic health check on this host. `setEnabled` includes it.
-    func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError)
-    /// What keeps the host from being monitored, now or after a reboot. `setEnabled` repairs it.
-    func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String]
-    /// Runs that check now, if it is enabled.
-    func runHealthCheck(_ cluster: String) throws(SupervisorError)
     /// A masked unit cannot be started.
     func setMasked(_ cluster: String, _ on: Bool) throws(SupervisorError)
     /// The server's last error message; empty when unknown. `hasCrashed` comes from the state that the message is to explain.
@@ -82,8 +91,5 @@ extension ServiceBackend {
     package func lastStart(_ cluster: String) throws(SupervisorError) -> ServerStart { .made }
     package func tryStart(_ cluster: String) throws(SupervisorError) {}
     package func setStartsAtBoot(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
-    package func setHealthTimerEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {}
-    package func monitoringProblems(_ cluster: String) throws(SupervisorError) -> [String] { [] }
-    package func runHealthCheck(_ cluster: String) throws(SupervisorError) {}
     package func recentLog(_ cluster: String, agent: String) throws -> [RedactedLogEntry] { [] }
 }
