@@ -95,7 +95,8 @@ def test_a_machine_loses_its_access_when_its_host_moves_to_a_copy_of_its_disk(en
     cluster.n4.start()
     shutil.copy(operator.file, pipeline.file)
     assert "Ask a full operator" in pipeline.covey("apply", "--save-plan", "plan.json", code=3)
-    operator.covey("apply", "--soak", "0s")
+    # The plan names the clients that have used the certificates above.
+    operator.covey("apply", "--soak", "0s", "--yes")
     until(lambda: not any(host.accepts(*attempt) for host in cluster.voters for attempt in left_behind), "a former machine is accepted")
     operator.wait_until_healthy()
     # The spare has new intermediate CAs.
@@ -718,7 +719,7 @@ def test_dead_voters_are_replaced_as_advised_while_a_lost_own_ca_is_being_replac
         operator.covey("member", "remove", "n2", "n3", "--yes")
         repair, advice = ["member", "add", "n3", "n4", "--yes"], "covey certs renew"
     assert "and run: " + advice in operator.covey(*repair, code=3)
-    operator.covey(*advice.split()[1:])
+    operator.follow(advice)
     operator.covey(*repair)
     operator.wait_until_healthy(["n1", "n3", "n4"])
     operator.expect_keys()
