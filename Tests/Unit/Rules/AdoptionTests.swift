@@ -244,6 +244,13 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(AdoptionDraft("main", members).refusals.map { $0.hasPrefix("kv2 runs without --client-cert-auth") } == [true])
     }
 
+    @Test(arguments: [false, true])
+    func `no replacement ends the v2 API`(isOn: Bool) {
+        var members = Self.three
+        members[0].process?.arguments = ["--enable-v2=\(isOn)"]
+        #expect(AdoptionDraft("main", members).refusals.map { $0.hasPrefix("kv1 has --enable-v2") } == (isOn ? [true] : []))
+    }
+
     @Test func `a flag that an inventory cannot express is reported`() {
         var members = Self.three
         members[0].process?.arguments = ["--cipher-suites=TLS_AES_128_GCM_SHA256"]

@@ -30,6 +30,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         }
 
         var settings: [String: String] { process?.settings ?? [:] }
+        func isOn(_ flag: String) -> Bool { ["1", "t", "true"].contains(settings[flag]?.lowercased() ?? "") }
         /// The systemd service through which the agent monitors the member.
         var unit: String? {
             switch process?.supervisor {
@@ -236,7 +237,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         }
         certificates[member.name] = found
         // Covey's members always have it, so a migration or a replacement would switch it on unannounced.
-        guard found["client-ca.crt"] != nil, !["1", "t", "true"].contains(settings["client-cert-auth"]?.lowercased() ?? "") else { return }
+        guard found["client-ca.crt"] != nil, !member.isOn("client-cert-auth") else { return }
         refusals.append(
             "\(member.name) runs without --client-cert-auth, which Covey needs. With authentication, it makes a certificate's common name "
                 + "a user, and CUTS OFF clients of the JSON gateway, such as Patroni, whose certificate has one. First give those a "
@@ -264,10 +265,15 @@ package struct AdoptionDraft: Sendable, Equatable {
                 "\(member.name) has --\(flag), and Covey would accept the certificates in that list again. Remove the flag once they have "
                     + "expired, or their CA is replaced")
         }
+        if member.isOn("enable-v2") {
+            refusals.append(
+                "\(member.name) has --enable-v2, but no member that Covey starts serves that API. Move its clients to v3 (for Patroni, "
+                    + "from etcd: to etcd3:), and remove the flag")
+        }
         guard !others.isEmpty else { return }
         remarks.append(
             "\(member.name) also has \(others.map { "--" + $0 }.joined(separator: ", ")). These flags apply only under its current "
-                + "unit; before migrating to Covey, add them to /etc/covey/\(cluster)/server.d/own.yaml on the host"
+                + "unit. Before you migrate, replace or rebuild a member, add them to /etc/covey/\(cluster)/server.d/own.yaml on each host"
         )
     }
 
