@@ -312,6 +312,27 @@ def test_adoption_takes_no_ssh_options_and_no_yaml_from_a_member(env, directory)
     assert "signal: 9" in adopt("m1", "/var/lib/etcd", code=3) and not operator.file.exists()
 
 
+@pytest.mark.parametrize("entries", [2, 10_000], ids=["in a snapshot", "in the log"])
+def test_keys_of_the_v2_api_stop_an_import_but_no_recovery(env, directory, entries):
+    env.require("etcd35")
+    machine, address = Machine(env.covey, directory), free_subnet() + ".1"
+    client, peer = ("http://%s:%d" % (address, port) for port in free_ports(2))
+    member = Process(
+        [*env.commands["etcd35"], "--enable-v2", f"--snapshot-count={entries}", f"--data-dir={directory}/data",
+         "--initial-cluster=default=" + peer, "--listen-client-urls", client, "--advertise-client-urls", client,
+         "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer], machine.directory / "log")
+    put = ("covey", "ctl", "--endpoints", client, "put", "kept", "1")
+    until(lambda: machine.run(*put, code=(0, 1)).code == 0, "the member does not serve")
+    machine.run("curl", "--noproxy", "*", "--fail", "--request", "PUT", "--data", "value=1", client + "/v2/keys/old")
+    for _ in range(10):
+        machine.run(*put)
+    member.kill()
+
+    assert "v2" in machine.run("covey", "util", "import", "data", "--data-dir", "imported", code=1)
+    machine.run("covey", "util", "inspect", "data")
+    machine.run("covey", "util", "snapshot", "restore", "data", "--data-dir", "recovered")
+
+
 def test_adoption_logs_in_if_no_certificate_names_a_user(env, directory):
     env.require("etcd35")
     operator, address = Machine(env.covey, directory), free_subnet() + ".1"

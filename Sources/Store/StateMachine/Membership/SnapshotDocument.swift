@@ -57,10 +57,11 @@ extension Membership {
     }
 
     /// Decodes the members, the removed members and the cluster version from a Raft snapshot's membership data.
-    package init(learnersMax: Int = learnersMaxDefault, snapshotDocument: Bytes) throws(SnapshotMembershipError) {
+    package init(learnersMax: Int = learnersMaxDefault, snapshotDocument: Bytes, dropsV2Keys: Bool = false) throws(SnapshotMembershipError)
+    {
         guard let document = GoJSON.parse(snapshotDocument) else { throw .notJSON }
         guard let root = document["Root"], let base = root.child("0") else { throw .noRoot }
-        if let users = root.child("1"), !users.children.isEmpty { throw .holdsUserData }
+        if !dropsV2Keys, let users = root.child("1"), !users.children.isEmpty { throw .holdsUserData }
 
         var members: [MemberRecord] = []
         for (name, node) in base.child("members")?.children ?? [] {

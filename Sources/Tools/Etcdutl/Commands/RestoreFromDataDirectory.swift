@@ -25,7 +25,7 @@ enum RestoreFromDataDirectory {
             // Keeps the lock until here, so that no server starts on the directory while it is being read.
             withExtendedLifetime(directory) {}
         } else {
-            let directory = try EtcdImport(path, wal: wal)
+            let directory = try EtcdImport(path, wal: wal, dropsV2Keys: true)
             log = directory.source.log
             try directory.fillStore(site.data.store, format: site.format)
             try replay(log, path, site.data.store, console)

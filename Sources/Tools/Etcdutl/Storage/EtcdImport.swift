@@ -18,10 +18,11 @@ struct EtcdImport {
     private let membership: Membership
 
     /// Reads and checks the whole directory. The database stays locked as long as this value exists.
-    init(_ path: String, wal: String?) throws(ToolError) {
+    /// A recovery drops the keys of the v2 API, as a snapshot does, because they cannot be deleted without a quorum.
+    init(_ path: String, wal: String?, dropsV2Keys: Bool = false) throws(ToolError) {
         source = try EtcdDataDirectory(path, wal: wal)
-        membership = try LogReplay.membership(source.log, at: source.consistentIndex)
-        try EtcdImport.checkKeys(source.log)
+        membership = try LogReplay.membership(source.log, at: source.consistentIndex, dropsV2Keys: dropsV2Keys)
+        if !dropsV2Keys { try EtcdImport.checkKeys(source.log) }
     }
 
     /// Refuses a log with v2 keys, which Covey does not store and would silently lose. The snapshot was checked when it was read.

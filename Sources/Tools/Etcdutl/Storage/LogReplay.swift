@@ -34,11 +34,13 @@ enum LogReplay {
     }
 
     /// Computes the cluster membership as of `index`, by replaying the membership entries after the WAL's snapshot.
-    static func membership(_ log: ReadOnlyWAL, at index: LogIndex) throws(ToolError) -> Membership {
+    static func membership(_ log: ReadOnlyWAL, at index: LogIndex, dropsV2Keys: Bool = false) throws(ToolError) -> Membership {
         let state = try machine(InMemoryStore(), log.identity)
         if let snapshot = log.snapshot {
             do throws(SnapshotMembershipError) {
-                try state.adopt(snapshotDocument: snapshot.data ?? [], index: snapshot.index, term: snapshot.term)
+                var document = snapshot.data ?? []
+                if dropsV2Keys { document = try Membership(snapshotDocument: document, dropsV2Keys: true).snapshotDocument }
+                try state.adopt(snapshotDocument: document, index: snapshot.index, term: snapshot.term)
             } catch { throw ToolError(.error, "\(log.snap.path)/\(snapshot.name): \(error)") }
         }
         for entry in log.recovered.entries where entry.index <= index && concernsMembers(entry) { try apply(entry, state) }
