@@ -338,8 +338,9 @@ def test_adoption_logs_in_if_no_certificate_names_a_user(env, directory):
     operator, address = Machine(env.covey, directory), free_subnet() + ".1"
     client, peer = ("http://%s:%d" % (address, port) for port in free_ports(2))
     Process(
-        [*env.commands["etcd35"], "--name=m1", f"--data-dir={directory}/data", "--initial-cluster=m1=" + peer, "--listen-client-urls", client,
-         "--advertise-client-urls", client, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer], operator.directory / "log")
+        [*env.commands["etcd35"], "--name=m1", f"--data-dir={directory}/data", "--initial-cluster=m1=" + peer,
+         "--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer,
+         "--initial-advertise-peer-urls", peer], operator.directory / "log")
     ctl = ("covey", "ctl", "--endpoints", client)
     until(lambda: operator.run(*ctl, "user", "add", "root:secret", code=(0, 1)).code == 0, "the member does not serve")
     operator.run(*ctl, "auth", "enable")

@@ -389,8 +389,8 @@ package struct AdoptionDraft: Sendable, Equatable {
                 case let address = listener.host == "localhost" ? "127.0.0.1" : listener.host, AddressText.isIP(address)
             else {
                 remarks.append(
-                    "\(member.name) also listens on \(text), which ends when it is migrated to Covey. A member has one \(kind) port, on IP "
-                        + "addresses, either with or without TLS")
+                    "\(member.name) also listens on \(text), which ends when it is migrated, rebuilt or added again. A member has one "
+                        + "\(kind) port, on IP addresses, either with or without TLS")
                 continue
             }
             if !addresses.contains(address) { addresses.append(address) }
