@@ -1711,7 +1711,7 @@ def test_a_full_operator_whom_a_rotation_has_shut_out_is_listed_with_the_other_k
     assert "ROTATES all CAs" in operator.covey("operator", "revoke", "bob", code=3)
     for role in ("peer", "client"):
         rotation = operator.covey("certs", "rotate-ca", role, "--quiet-period", "0s", "--yes")
-    bundle = operator.directory / re.search(r"Give them: (\S+)", rotation.output)[1]
+    bundle = operator.directory / re.search(r"Give them (\S+),", rotation.output)[1]
     assert bundle.read_text() == (operator.state / "main/pki/client-ca.crt").read_text()
     assert access(operator)["operator", "bob"]["access"] == "none"
     before = ca_keys(operator)
