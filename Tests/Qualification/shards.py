@@ -82,7 +82,7 @@ SHARDS = {
     "oldest-glibc": Shard(PYTEST, conda=OLDEST_GLIBC),
     "arm64": Shard(f"make release-arm64; {PYTEST}", debian="qemu-user-static"),
     "soak": Shard(DRILLS + " --seconds=600 --io-threads=3", is_in_memory=True),
-    "memory": Shard(PYTEST + " -s --seconds=1500", is_in_memory=True),
+    "memory": Shard(PYTEST + " -n 2 -rfEP", is_in_memory=True, minutes=135),
     "simulation": Shard(SIMULATION, make_targets="tools"),
     "simulation-operations": Shard(f"{OPSIM} --seeds $SEED..$((SEED + 999)) --complete", make_targets="opsim", minutes=45),
     "planted-defects-operations": Shard(f"{OPSIM} --seeds 1..1000 --break all", make_targets="opsim", minutes=45),

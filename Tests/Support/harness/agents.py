@@ -395,9 +395,16 @@ class Host:
 
     def server_pid(self):
         """Returns None if no server is running."""
+        return self._child_with(b"--config-file=")
+
+    def worker_pid(self):
+        """Returns None if no backup worker is running."""
+        return self._child_with(b"backup-worker")
+
+    def _child_with(self, argument):
         for pid in self._children():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                if b"--config-file=" in pathlib.Path("/proc/%d/cmdline" % pid).read_bytes():
+                if argument in pathlib.Path("/proc/%d/cmdline" % pid).read_bytes():
                     return pid
         return None
 
