@@ -29,6 +29,8 @@ import Testing
                 member.proposals.add(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .discard)
             }
         }
+        // On a busy machine, a call behind all those puts would time out.
+        one.wait { $0.state.kv.currentRevision > keys }
         let delete = DeleteRangeRequest(key: [1], rangeEnd: [2], prevKv: true)
         switch way {
         case .delete: one.call(RPC.KV.deleteRange, delete)

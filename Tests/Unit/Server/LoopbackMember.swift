@@ -121,6 +121,14 @@ final class LoopbackMember {
         }
     }
 
+    /// Unlike a call, this has no timeout.
+    func wait(until condition: @escaping (Replica) -> Bool) {
+        steps.append { [unowned self] done in
+            func check() { if condition(member) { done(.ok) } else { loop.schedule(after: 1_000_000, check) } }
+            check()
+        }
+    }
+
     /// Makes the calls one after the other, and runs the loop until `done` or somebody else stops it.
     func run(_ done: @escaping () -> Void) {
         loop.schedule(after: 0) { [unowned self] in next(done) }
