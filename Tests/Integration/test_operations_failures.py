@@ -378,8 +378,9 @@ def test_operations_work_with_authentication(env, directory, kind, enabled_by):
 
 
 @pytest.mark.qualify("operations-failures")
-def test_members_are_replaced_with_a_login_in_place_of_client_certificates(env, directory):
-    cluster = Deployment(env, directory, tls="{clientCA: {mode: none}, peerCA: {mode: none}}").bootstrap()
+@pytest.mark.parametrize("kind", ["covey", "etcd35"])
+def test_members_are_replaced_with_a_login_in_place_of_client_certificates(env, directory, kind):
+    cluster = Deployment(env, directory, tls="{clientCA: {mode: none}, peerCA: {mode: none}}", server=server_setting(env, kind)).bootstrap()
     operator = cluster.operator
     operator.ctl("user", "add", "root:secret")
     operator.ctl("auth", "enable")

@@ -228,6 +228,8 @@ public final class Client: Sendable {
             }
             if result.status == EtcdError.authNotEnabled { return .success(nil) }
             let endpoints = transport.configuration.endpoints.count
+            // Some releases of etcd refuse with UNAVAILABLE, but a learner accepts no login until it is promoted.
+            if endpoints == 1, result.status.message.hasSuffix("not supported for learner") { return .failure(result.error) }
             guard RetryPolicy.decide(result, isSafe: true, hasCredentials: false, endpoints: endpoints) == .retry,
                 attempt <= RetryPolicy.attemptsMax
             else { return .failure(result.error) }
