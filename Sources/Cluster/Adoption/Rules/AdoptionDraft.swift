@@ -268,7 +268,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         if member.isOn("enable-v2") {
             refusals.append(
                 "\(member.name) has --enable-v2, but no member that Covey starts serves that API. Move its clients to v3 (for Patroni, "
-                    + "from etcd: to etcd3:), and remove the flag")
+                    + "from etcd: to etcd3:), delete all keys under /v2/keys, and only then remove the flag")
         }
         guard !others.isEmpty else { return }
         remarks.append(
