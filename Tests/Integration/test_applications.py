@@ -612,6 +612,16 @@ def test_a_restore_of_etcd_asks_to_restart_clients_with_a_password(env, director
     assert "RESTART every client that has a password" in operator.covey("restore", "old.db", code=3)
 
 
+@long
+def test_a_recovery_of_etcd_asks_for_that_too_although_no_member_reports_authentication(env, directory):
+    cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
+    cluster.operator.ctl("user", "add", "root:secret")
+    cluster.operator.ctl("auth", "enable")
+    cluster.n2.lose_data()
+    cluster.n3.lose_data()
+    until(lambda: "RESTART every client" in cluster.operator.covey("recover", "plan", code=(0, 3)), "the plan lacks the advice")
+
+
 # With static endpoints and copied certificates, each way to cut an application off is announced.
 
 

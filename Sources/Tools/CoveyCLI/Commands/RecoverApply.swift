@@ -45,7 +45,7 @@ extension Subcommand {
             recovery.storedRecord = await StoredRecordFinder.record(missedBy: view, command)?.newest
             let leases =
                 recovery.dropsLeases
-                ? session.restoreNotice(leasedKeys: nil, areDropped: !command.flag("keep-leases"), view) : ""
+                ? session.restoreNotice(leasedKeys: nil, areDropped: !command.flag("keep-leases"), view) : session.newTimelineNotice(view)
             if command.flag("keep-leases") { recovery.dropsLeases = false }
             session.console.show(notice + leases)
             try await session.coordinator.run(recovery, view: view)

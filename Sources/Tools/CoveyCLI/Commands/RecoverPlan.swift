@@ -101,7 +101,9 @@ private struct RecoverPlanCommand {
         }
         if let loss = planner.lossOfUnfinishedRecovery(view) { plan.losses.insert(loss, at: 0) }
         plan.excluded = command.values.list("exclude")
-        let locks = planner.mayLoseWrites(plan, assessment, view) ? session.restoreNotice(leasedKeys: nil, areDropped: true, view) : ""
+        let locks =
+            planner.mayLoseWrites(plan, assessment, view)
+            ? session.restoreNotice(leasedKeys: nil, areDropped: true, view) : session.newTimelineNotice(view)
         guard case .lacks(let count, let names) = assessment.verdict else { return try show(plan, locks, waitingFor: [], 0, view) }
         let awaited = names.filter { !plan.excluded.contains($0) && view.record?.evicted.contains($0) != true }
         return try show(plan, locks, waitingFor: awaited.count < count ? [] : awaited, count, view)

@@ -323,17 +323,26 @@ private struct RestoreBackupCommand {
 extension OperatorSession {
     /// What applications lose besides data if the cluster goes back in time.
     func restoreNotice(leasedKeys: [(prefix: String, count: Int64)]?, areDropped: Bool, _ view: ClusterView) -> String {
-        // etcd waits for the log index in a token before it checks the token, and the restored log starts again.
-        let authenticates = inventory.enablesAuthentication || view.members.values.contains(where: \.isAuthenticationEnabled)
-        let keepsTokens = inventory.engine != .covey && authenticates
-        let mayUseLogin = authenticates && (inventory.clientCA.isNone || inventory.clientCA.externalDirectory != nil)
+        let mayUseLogin = mayAuthenticate(view) && (inventory.clientCA.isNone || inventory.clientCA.externalDirectory != nil)
         let login = "  - Passwords go back too. If the agents use a login, the cluster stays DOWN until they have the one of that time.\n"
+        return LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
+            + (mayUseLogin ? login : "") + newTimelineNotice(view) + (Applications(view, now: runtime.now)?.restoreNotice ?? "")
+    }
+
+    /// What is left to do after any recovery, even one that loses nothing.
+    func newTimelineNotice(_ view: ClusterView) -> String {
+        // etcd waits for the log index in a token before it checks the token, and the restored log starts again.
+        let keepsTokens = inventory.engine != .covey && mayAuthenticate(view)
         let tokens = "  - Afterwards, RESTART every client that has a password, such as Patroni: etcd never answers an old token.\n"
         let isAdopted = inventory.voters.count { inventory.adoptedUnit(of: $0.name) != nil } > 1
         let alone = "  - The other adopted members do not rejoin by themselves. Afterwards, run: \(Remedy.add(host: "HOST"))\n"
-        return LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
-            + (keepsTokens ? tokens : "") + (mayUseLogin ? login : "") + (isAdopted ? alone : "")
-            + (Applications(view, now: runtime.now)?.restoreNotice ?? "")
+        return (keepsTokens ? tokens : "") + (isAdopted ? alone : "")
+    }
+
+    /// Only a member that serves reports whether authentication is enabled.
+    private func mayAuthenticate(_ view: ClusterView) -> Bool {
+        let serving = view.members.values.filter(\.isHealthy)
+        return inventory.enablesAuthentication || serving.isEmpty || serving.contains(where: \.isAuthenticationEnabled)
     }
 }
 
