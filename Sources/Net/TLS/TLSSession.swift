@@ -201,7 +201,9 @@ import Primitives
     }
 
     private func alertName(_ number: Int32) -> String {
-        unsafe String(cString: SSL_alert_desc_string_long(number))
+        // OpenSSL 3.0 has no name for this alert of TLS 1.3.
+        if number == TLS13_AD_CERTIFICATE_REQUIRED { return "certificate required" }
+        return unsafe String(cString: SSL_alert_desc_string_long(number))
     }
 
     func refuse(_ reason: TLSFailure.CertificateError) { refusal = reason }
