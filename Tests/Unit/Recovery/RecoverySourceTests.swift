@@ -20,4 +20,31 @@ import Testing
         backup.timeline = ClusterID(2)
         #expect(backup.lead(over: member) == nil)
     }
+
+    private func disk(revision: Int64, applied: LogIndex, commit: LogIndex, end: LogIndex, term: Term = 2) -> RecoverySource {
+        let state = OfflineMemberState(
+            engine: "etcd", member: MemberID(1), cluster: ClusterID(1), term: term, vote: MemberID(1), commit: commit,
+            end: .init(term: term, index: end), applied: applied, revision: revision, members: [])
+        return RecoverySource(.member(host: "a"), state)
+    }
+
+    /// etcd 3.4 does not record that it has applied a login.
+    @Test func `entries that a store has not applied are not counted as revisions`() {
+        let old = disk(revision: 13, applied: 20, commit: 80, end: 80)
+        let new = disk(revision: 18, applied: 90, commit: 90, end: 90)
+        #expect(old.revisionText == "13 to 73" && new.revisionText == "18")
+        #expect(old.lead(over: new) == nil && new.lead(over: old) == "10 log entries")
+        let backup = RecoverySource(
+            .backup(target: "b", isEncrypted: true), timeline: ClusterID(1), revision: 15, time: 9, index: 84, term: 2)
+        #expect(old.lead(over: backup) == nil && backup.lead(over: old) == "4 log entries")
+        #expect([backup, new].best(aheadOf: old) == new && [new, backup].best(aheadOf: old) == new)
+    }
+
+    @Test func `a disk leads only by committed entries`() {
+        let member = disk(revision: 10, applied: 20, commit: 20, end: 25)
+        #expect(disk(revision: 10, applied: 20, commit: 20, end: 90).lead(over: member) == nil)
+        #expect(disk(revision: 10, applied: 20, commit: 30, end: 90).lead(over: member) == "5 log entries")
+        #expect(disk(revision: 13, applied: 23, commit: 23, end: 23).lead(over: member) == nil)
+        #expect(disk(revision: 13, applied: 23, commit: 23, end: 23, term: 3).lead(over: member) == "3 revisions")
+    }
 }

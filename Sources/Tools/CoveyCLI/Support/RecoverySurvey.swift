@@ -84,7 +84,7 @@ struct RecoverySurvey: Sendable {
             let loss = sources.best(aheadOf: source)?.lead(over: source)
             table.add(
                 [
-                    source.name, String(hex16(source.timeline.rawValue).prefix(8)), source.revision > 0 ? "\(source.revision)" : "unknown",
+                    source.name, String(hex16(source.timeline.rawValue).prefix(8)), source.revisionText,
                     source.time > 0 ? UTCTime.stamp(source.time.bounded) : "unknown",
                     source.timeline != current ? "the current timeline" : loss ?? "-",
                     source == chosen ? "chosen" : "",
