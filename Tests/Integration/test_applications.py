@@ -359,6 +359,20 @@ def test_a_watch_ends_with_its_application_although_its_certificate_is_of_the_us
             assert b"secret" not in next(responses)
 
 
+def test_what_was_granted_by_hand_ends_only_with_a_confirmation(env, directory):
+    cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION, applications="{shop: {write: [/shop/]}}").bootstrap()
+    operator, own = cluster.operator, SelfMade(cluster, "shop")
+    operator.configure(applications="{shop: {kind: patroni, write: [/shop/]}}")
+    operator.covey("apply")
+    assert own.works("/shop/a")
+    operator.ctl("role", "grant-permission", "covey:app:shop", "--prefix", "readwrite", "/more/")
+    operator.wait_for_status("DEGRADED")
+    assert "covey apply" in operator.covey("certs", "issue", "shop", code=3)
+    assert "CUTS OFF shop: its role loses a permission on /more/" in operator.covey("apply", code=3) and own.works("/more/a")
+    operator.covey("apply", "--yes")
+    assert own.works("/shop/a") and not own.works("/more/a")
+
+
 def test_a_connector_with_a_password_logs_in_once_authentication_is_enabled(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     shop = Connected(cluster, "shop", "patroni")

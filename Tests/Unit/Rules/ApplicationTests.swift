@@ -251,6 +251,38 @@ import Testing
         #expect(present.changes(to: .init()) == [.deleteUser("app"), .deleteRole("covey:app:app")])
         #expect(AgentPB.Access().changes(to: wanted).last == .grantRole("covey:app:app", user: "app"))
     }
+
+    private func access(_ application: String) throws -> AgentPB.Access {
+        AgentPB.Access(of: try Fixture.document(spec: "applications: {app: {\(application)}}").inventory, [])
+    }
+
+    @Test func `while an application is listed, only the users of its withdrawn passwords are deleted`() throws {
+        let wanted = try access("kind: patroni, write: [/app/]")
+        var present = wanted
+        present.users = ["app", "app.mine", "app.0123abcd"].map { .init(name: $0, roles: ["covey:app:app"]) }
+        #expect(present.changes(to: wanted) == [.deleteUser("app.0123abcd")])
+        present.users[0].roles.append("root")
+        #expect(present.changes(to: wanted).first == .revokeRole("root", user: "app"))
+    }
+
+    @Test func `whatever was granted by hand is named before it is taken away`() throws {
+        let listed = try access("write: [/app/], read: [/shared/]")
+        func losses(under wanted: AgentPB.Access = listed, _ change: (inout AgentPB.Access) -> Void) -> [String] {
+            var present = listed
+            change(&present)
+            return present.manualAccess(lostIn: wanted, from: listed).map { "\($0.name): \($0.text)" }
+        }
+        #expect(losses(under: try access("read: [/app/]")) { _ in }.isEmpty && losses(under: .init()) { _ in }.isEmpty)
+        #expect(losses { $0.roles[0].grants[0].kind = AgentPB.AccessGrant.read }.isEmpty)
+        #expect(losses { $0.roles[0].grants[1].kind = AgentPB.AccessGrant.readWrite }.first?.contains("permission on /shared/") == true)
+        #expect(losses { $0.roles[0].grants.append(.init(key: Array("/more".utf8))) }.first?.contains("permission on /more") == true)
+        #expect(losses { $0.users[0].roles.append("root") }.first?.hasPrefix("app: its user loses the role root") == true)
+        let orphaned = losses {
+            $0.roles.append(.init(name: "covey:app:old"))
+            $0.users.append(.init(name: "mine", roles: ["covey:app:old"]))
+        }
+        #expect(orphaned.first?.hasPrefix("mine: the role covey:app:old is deleted") == true)
+    }
 }
 
 @Suite struct MemberSelectionTests {

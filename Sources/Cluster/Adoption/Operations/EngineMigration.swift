@@ -59,6 +59,9 @@ package struct EngineMigration: Procedure {
             if let obstacle = check.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
             if check.isIrreversible { proposal.impact.losses.append(.leaveEtcd34) }
         }
+        if !isResuming, let applications = Applications(view, now: coordinator.environment.runtime.now) {
+            proposal.impact.losses += applications.lossesOfManualAccess(under: target.inventory)
+        }
         proposal.requiresAllHosts = true
         return proposal
     }

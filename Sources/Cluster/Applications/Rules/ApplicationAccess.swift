@@ -68,7 +68,15 @@ extension AgentPB.Access {
             changes += grants.filter { old in !role.grants.contains { $0.key == old.key && $0.rangeEnd == old.rangeEnd } }
                 .map { .revoke(role: role.name, $0) }
         }
-        for user in wanted.users {
+        // Covey may not have made the user of an application's name, so that one stays for as long as the application.
+        let others = users.filter { user in
+            user.roles.contains(Self.role(ofUser: user.name)) && !wanted.users.contains { $0.name == user.name }
+        }
+        let former = others.filter { user in
+            Application.isUserOfPassword(user.name) || !wanted.roles.contains { $0.name == Self.role(ofUser: user.name) }
+        }
+        let kept = others.filter { !former.contains($0) && !$0.name.contains(".") }
+        for user in wanted.users + kept.map({ .init(name: $0.name) }) {
             let present = users.first { $0.name == user.name }
             if present == nil { changes.append(.addUser(user.name, hasPassword: !user.passwordHash.isEmpty)) }
             let missing = user.roles.filter { present?.roles.contains($0) != true }
@@ -79,11 +87,30 @@ extension AgentPB.Access {
             let surplus = compacting.filter { present?.roles.contains($0) == true && !user.roles.contains($0) }
             changes += surplus.map { .revokeRole($0, user: user.name) }
         }
-        let former = users.filter { user in
-            user.roles.contains(Self.role(ofUser: user.name)) && !wanted.users.contains { $0.name == user.name }
-        }
         changes += former.map { .deleteUser($0.name) }
         return changes + roles.filter { role in !wanted.roles.contains { $0.name == role.name } }.map { .deleteRole($0.name) }
+    }
+
+    /// What those changes take away although `current` has not given it, so that no comparison of inventories shows the loss.
+    func manualAccess(lostIn wanted: Self, from current: Self) -> [(name: String, text: String)] {
+        changes(to: wanted).compactMap { change in
+            switch change {
+            case .revoke(let role, let changed), .grant(let role, let changed):
+                let present = roles.first { $0.name == role }?.grants.first { $0.key == changed.key && $0.rangeEnd == changed.rangeEnd }
+                guard let present, !current.roles.contains(where: { $0.name == role && $0.grants.contains(present) }),
+                    change != .grant(role: role, changed) || changed.kind == AgentPB.AccessGrant.read
+                else { return nil }
+                let key = String(decoding: present.key.prefix { $0 != 0 }, as: UTF8.self).reported
+                let text = "its role loses a permission on \(key.isEmpty ? "all keys" : key) that the inventory does not list"
+                return (String(role.trimmingPrefix(Self.rolePrefix)).reported, text)
+            case .revokeRole(let role, let user) where !current.users.contains(where: { $0.name == user && $0.roles.contains(role) }):
+                return (user.reported, "its user loses the role \(role). Check that its prefixes cover all keys that it uses")
+            case .deleteRole(let role) where !current.roles.contains(where: { $0.name == role }):
+                let names = users.filter { $0.roles.contains(role) }.map(\.name.reported).joined(separator: ", ")
+                return names.isEmpty ? nil : (names, "the role \(role.reported) is deleted, because no application in the inventory has it")
+            default: return nil
+            }
+        }
     }
 }
 
@@ -112,6 +139,11 @@ extension Application {
 
     /// Each password has a user of its own, so that one host's can be withdrawn.
     package static func user(of name: String, passwordHash: String) -> String { "\(name).\(InventoryHash.of(passwordHash).prefix(8))" }
+
+    fileprivate static func isUserOfPassword(_ user: String) -> Bool {
+        let suffix = user.drop { $0 != "." }.dropFirst()
+        return suffix.count == 8 && suffix.allSatisfy(\.isHexDigit)
+    }
 }
 
 extension AgentPB.IssuedCertificate {

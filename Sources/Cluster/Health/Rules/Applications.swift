@@ -197,6 +197,12 @@ package struct Applications {
         return Self.losses(removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target) + certificates)
     }
 
+    /// What was granted by hand, and ends when the store's users and roles are made to match `target`.
+    package func lossesOfManualAccess(under target: Inventory) -> [Loss] {
+        let current = AgentPB.Access(of: inventory, record.credentials)
+        return Self.losses(access?.manualAccess(lostIn: .init(of: record, under: target), from: current) ?? [])
+    }
+
     /// Keeps the first reason of each name.
     private static func losses(_ reasons: Reasons) -> [Loss] {
         var names: Set<String> = []
@@ -321,15 +327,11 @@ package struct Applications {
         let wanted = AgentPB.Access(of: record, under: target)
         var users = Set((access?.users ?? []).filter { !$0.roles.isEmpty }.map(\.name) + wanted.users.map(\.name) + ["root"])
         var deleted: Set<String> = []
-        let changes = access?.changes(to: wanted) ?? []
-        for case .deleteUser(let name) in changes { deleted.insert(name) }
+        for case .deleteUser(let name) in access?.changes(to: wanted) ?? [] { deleted.insert(name) }
         users.subtract(deleted)
         let declare = Self.adviceToDeclare
         let gateway = "it uses the JSON gateway, which then refuses a certificate with a common name"
         var found: Reasons = []
-        for case .revokeRole("root", let user) in changes where !inventory.applications.contains(where: { $0.name == user }) {
-            found.append((user, "its user loses the role root. Check that its prefixes cover all keys that it uses"))
-        }
         for credential in valid where !Credential.ended(in: record, by: target).contains(credential) {
             let isInUse =
                 hasSeen(credential.serial) || !valid.contains { $0.owner == credential.owner && $0.notBefore > credential.notBefore }

@@ -81,6 +81,7 @@ package struct CredentialChange: Procedure {
     package static let kind = "credential"
     package let arguments: [String]
     private var credential: AgentPB.IssuedCertificate?
+    private var changesUsers: Bool { credential?.passwordHash.isEmpty != true }
 
     package init(_ credential: AgentPB.IssuedCertificate) {
         arguments = [credential.application ?? ""]
@@ -103,14 +104,22 @@ package struct CredentialChange: Procedure {
         coordinator.console.log("! DO NOT INSTALL these files yet. The members reject their CA until you have run: \(renew)")
     }
 
-    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) -> Proposal {
+    package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) throws(OperationError) -> Proposal {
         var proposal = Proposal()
+        if changesUsers, !isResuming, let inventory = view.record?.inventory.inventory {
+            let applications = Applications(view, now: coordinator.environment.runtime.now)
+            proposal.impact.losses = applications?.lossesOfManualAccess(under: inventory) ?? []
+        }
+        guard credential == nil || proposal.impact.losses.isEmpty else {
+            let apply = Remedy.apply.command(file: coordinator.file)
+            throw OperationError(.refused, text: "the applications' users and roles were changed by hand. First: \(apply)")
+        }
         proposal.ignoresPause = true
         if let credential { proposal.change = { $0.issued.add(credential: credential) } }
         return proposal
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {
-        credential?.passwordHash.isEmpty == true ? [] : [.unlisted { try await ApplicationSteps(operation).updateAccess() }]
+        changesUsers ? [.unlisted { try await ApplicationSteps(operation).updateAccess() }] : []
     }
 }

@@ -94,6 +94,9 @@ package struct ChangePlanner {
 
     private mutating func planApplications() throws(Refusal) {
         guard let record = view.record?.content, let applications = Applications(view, now: desired.now) else { return }
+        let manual = applications.lossesOfManualAccess(under: inventory)
+        // Only an operator can confirm these, and a dead member must not wait for that.
+        guard desired.mayRevoke || manual.isEmpty else { return }
         let endsCredentials = !AgentPB.IssuedCertificate.ended(in: record, by: inventory).isEmpty
         if desired.certifiesConnectors || endsCredentials || applications.needsAccessChanges(for: inventory) {
             if inventory.applications.contains(where: \.kind.usesPassword), view.members.values.contains(where: \.runsEtcd34) {
@@ -101,11 +104,11 @@ package struct ChangePlanner {
                     "APPLICATIONS", "etcd 3.4 cannot be given the hash of a password", "Upgrade it, or create Patroni's user by hand.")
             }
             if plan.kind == .nothing { plan.kind = .refresh }
-            append(.configureApplications)
+            append(.configureApplications, losses: manual)
         }
         guard desired.mayRevoke, inventory.engine != .covey else { return }
         // etcd also keeps a watch whose permission has ended.
-        let endsAccess = endsCredentials || applications.losesPrefixes(under: inventory)
+        let endsAccess = endsCredentials || !manual.isEmpty || applications.losesPrefixes(under: inventory)
         let names = inventory.voters.filter { host in
             let isOverdue = !host.isMonitoredOnly && view.agents[host.name]?.predatesRevocation == true
             return view.members[host.name]?.isReachable == true && (endsAccess || isOverdue)
