@@ -426,6 +426,14 @@ package struct Applications {
             }
     }
 
+    /// For the generic applications whose connectors are admitted again.
+    package func notesOnReturning(under target: Inventory) -> [String] {
+        target.applications.filter { application in
+            application.kind == .generic && application.connectors.contains { !isCertified($0) }
+                && record.revoked.contains { $0.application == application.name }
+        }.map { "if \($0.name) has run since its certificate was revoked, RESTART it afterwards: most clients keep that certificate" }
+    }
+
     /// For the plan of a restore; empty if all known applications are in the inventory.
     package var restoreNotice: String {
         guard !unmanaged.isEmpty else { return "" }

@@ -105,6 +105,7 @@ package struct ChangePlanner {
             }
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.configureApplications, losses: manual)
+            plan.notes += applications.notesOnReturning(under: inventory)
         }
         guard desired.mayRevoke, inventory.engine != .covey else { return }
         // etcd also keeps a watch whose permission has ended.

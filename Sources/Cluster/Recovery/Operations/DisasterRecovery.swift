@@ -446,6 +446,8 @@ package struct DisasterRecovery: EmergencyProcedure {
                 + "Existing watches must be restarted")
         if first?.isHealthy == true, first?.isAuthenticationEnabled == false {
             operation.console.log("authentication is off, as it was in the restored data")
+        } else if operation.inventory.engine != .covey {
+            operation.console.log("RESTART every client that has a password, such as Patroni: etcd never answers an old token")
         }
         for name in spec.distrusted where !operation.record.evicted.contains(name) {
             operation.console.log(
