@@ -30,7 +30,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         }
 
         var settings: [String: String] { process?.settings ?? [:] }
-        func isOn(_ flag: String) -> Bool { ["1", "t", "true"].contains(settings[flag]?.lowercased() ?? "") }
+        func isOn(_ flag: String) -> Bool { ["1", "t", "true", "y", "yes", "on"].contains(settings[flag]?.lowercased() ?? "") }
         /// The systemd service through which the agent monitors the member.
         var unit: String? {
             switch process?.supervisor {
