@@ -95,7 +95,7 @@ public final class Client: Sendable {
     /// authentication switched off; calls then work as if there were no credentials.
     @discardableResult
     public func authenticate(timeout: Duration? = nil) async throws(ClientError) -> Bool {
-        try await tokens.token(.after(timeout ?? configuration.timeout)) != nil || !tokens.canAuthenticate
+        try await token(.after(timeout ?? configuration.timeout)) != nil || !tokens.canAuthenticate
     }
 
     // MARK: Any method
@@ -113,7 +113,7 @@ public final class Client: Sendable {
         var attempt = 1
         var lastFailure = ""
         while true {
-            let token = try await tokens.token(deadline)
+            let token = try await self.token(deadline)
             var call = self.request(method, token, options)
             call.message = message
             call.deadline = deadline
@@ -185,7 +185,13 @@ public final class Client: Sendable {
         return call
     }
 
-    func token(_ deadline: Deadline) async throws(ClientError) -> String? { try await tokens.token(deadline) }
+    func token(_ deadline: Deadline) async throws(ClientError) -> String? {
+        do { return try await tokens.token(deadline) } catch var error {
+            // The login outlasts the call that waits for it, so it has not reported its cause yet.
+            if error == .deadlineExceeded { error.detail = await transport.lastConnectionError() }
+            throw error
+        }
+    }
 
     func discard(_ token: String?) { tokens.invalidate(token) }
 

@@ -51,6 +51,13 @@ final class ClientTransport: Sendable {
         _ = bridge.post { [pool] in pool.value.setEndpoints(endpoints) }
     }
 
+    /// The last error of an endpoint that is not connected; empty if there is none.
+    func lastConnectionError() async -> String {
+        await withCheckedContinuation { continuation in
+            if !bridge.post({ [pool] in continuation.resume(returning: pool.value.lastError) }) { continuation.resume(returning: "") }
+        }
+    }
+
     // MARK: Unary
 
     /// Makes a single attempt. The response bytes are valid only if the status is OK.

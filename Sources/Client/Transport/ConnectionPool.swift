@@ -142,7 +142,7 @@ package final class ConnectionPool {
         return lastError
     }
 
-    private var lastError: String { links.first { !$0.lastError.isEmpty && $0.usable == nil }?.lastError ?? "" }
+    var lastError: String { links.first { !$0.lastError.isEmpty && $0.usable == nil }?.lastError ?? "" }
 
     // MARK: Time
 

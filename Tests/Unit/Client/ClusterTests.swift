@@ -63,6 +63,9 @@ private func certificates(_ directory: String) throws {
             }
             #expect(error?.code == .deadlineExceeded)
             #expect(error?.detail.contains(text) == true, "\(error!.detail)")
+            wrong.credentials = .init(user: "app", password: "secret")
+            let login = await #expect(throws: ClientError.self) { try await Client(wrong).get("tls", timeout: .seconds(4)) }
+            #expect(login?.detail.contains(text) == true, "\(login!.detail)")
         }
 
         configuration.endpoints = [server.endpoint]
