@@ -96,7 +96,9 @@ package struct ChangePlanner {
         guard let record = view.record?.content, let applications = Applications(view, now: desired.now) else { return }
         let manual = applications.lossesOfManualAccess(under: inventory)
         // Only an operator can confirm these, and a dead member must not wait for that.
-        guard desired.mayRevoke || manual.isEmpty else { return }
+        guard desired.mayRevoke || manual.isEmpty else {
+            return plan.notes.append("the applications' users and roles were changed by hand, so they are left to an operator")
+        }
         let endsCredentials = !AgentPB.IssuedCertificate.ended(in: record, by: inventory).isEmpty
         if desired.certifiesConnectors || endsCredentials || applications.needsAccessChanges(for: inventory) {
             if inventory.applications.contains(where: \.kind.usesPassword), view.members.values.contains(where: \.runsEtcd34) {
