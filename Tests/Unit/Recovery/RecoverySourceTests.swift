@@ -40,6 +40,15 @@ import Testing
         #expect([backup, new].best(aheadOf: old) == new && [new, backup].best(aheadOf: old) == new)
     }
 
+    @Test func `a member may have the writes of a backup without knowing that they are committed`() {
+        let backup = RecoverySource(
+            .backup(target: "b", isEncrypted: true), timeline: ClusterID(1), revision: 18, time: 9, index: 31, term: 2)
+        let member = disk(revision: 13, applied: 26, commit: 26, end: 31)
+        #expect(backup.lead(over: member) == "up to 5 revisions" && member.mayCatchUp(with: backup))
+        #expect(!disk(revision: 13, applied: 26, commit: 26, end: 30).mayCatchUp(with: backup))
+        #expect(!disk(revision: 13, applied: 26, commit: 26, end: 31, term: 1).mayCatchUp(with: backup))
+    }
+
     @Test func `a disk leads only by committed entries`() {
         let member = disk(revision: 10, applied: 20, commit: 20, end: 25)
         #expect(disk(revision: 10, applied: 20, commit: 20, end: 90).lead(over: member) == nil)

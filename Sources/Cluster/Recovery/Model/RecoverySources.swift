@@ -57,12 +57,21 @@ package struct RecoverySource: Sendable, Equatable {
 
     package var isBackup: Bool { if case .backup = kind { true } else { false } }
 
-    /// What this source certainly has beyond another one of its timeline; nil if nothing.
+    /// Whether the end of its log, which a recovery commits, may have everything that `other` is known to have beyond it.
+    package func mayCatchUp(with other: RecoverySource) -> Bool {
+        timeline == other.timeline && (term, index) >= (other.term, other.index)
+            && Int128(other.revision) <= Int128(revisionMax) + Int128(index) - Int128(commit) && index > commit
+    }
+
+    /// What this source has beyond the committed entries of another one of its timeline; nil if nothing.
     package func lead(over other: RecoverySource) -> String? {
         guard timeline == other.timeline else { return nil }
         // As in an election, the log with the later end has every committed entry of the other.
         if !isBackup, !other.isBackup, (term, index) <= (other.term, other.index) { return nil }
-        if other.revision > 0, revision > other.revisionMax { return "\(revision - other.revisionMax) revisions" }
+        if other.revision > 0, revision > other.revisionMax {
+            let isUpperBound = other.index > other.commit && other.term >= term
+            return "\(isUpperBound ? "up to " : "")\(revision - other.revisionMax) revisions"
+        }
         // A backup's index may be older than its revision.
         guard other.index > 0, !other.isBackup || isBackup || revision >= other.revision else { return nil }
         // A leader that was cut off has a long log, but lacks what later terms have committed.

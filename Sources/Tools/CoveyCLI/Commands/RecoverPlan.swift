@@ -140,7 +140,7 @@ private struct RecoverPlanCommand {
         // Among members, the planner has compared terms, which say more than revisions.
         let others = survey.sources.filter { if case .member = $0.kind { false } else { true } }
         if let chosen = backup ?? member, let better = others.best(aheadOf: chosen), let lead = better.lead(over: chosen) {
-            var text = "CERTAIN DATA LOSS: \(lead), which the \(better.name) has."
+            var text = "\(chosen.mayCatchUp(with: better) ? "POSSIBLE" : "CERTAIN") DATA LOSS: \(lead), which the \(better.name) has."
             if case .quarantine(let host, let entry) = better.kind {
                 text += " To lose less, run this INSTEAD of the plan: \(Remedy.restoreQuarantine(host: host, entry: entry))"
             }
