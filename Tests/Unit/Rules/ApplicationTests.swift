@@ -276,6 +276,10 @@ import Testing
         #expect(losses { $0.roles[0].grants[0].kind = AgentPB.AccessGrant.read }.isEmpty)
         #expect(losses { $0.roles[0].grants[1].kind = AgentPB.AccessGrant.readWrite }.first?.contains("permission on /shared/") == true)
         #expect(losses { $0.roles[0].grants.append(.init(key: Array("/more".utf8))) }.first?.contains("permission on /more") == true)
+        let nested = AgentPB.AccessGrant(key: Array("/z/a/".utf8), rangeEnd: Array("/z/a0".utf8), kind: AgentPB.AccessGrant.readWrite)
+        #expect(losses(under: try access("write: [/z/]")) { $0.roles[0].grants.append(nested) }.isEmpty)
+        #expect(losses(under: try access("read: [/z/]")) { $0.roles[0].grants.append(nested) }.count == 1)
+        #expect(losses(under: .init()) { $0.users.append(.init(name: "worker", roles: ["covey:app:app"])) }.count == 1)
         #expect(losses { $0.users[0].roles.append("root") }.first?.hasPrefix("app: its user loses the role root") == true)
         let orphaned = losses {
             $0.roles.append(.init(name: "covey:app:old"))

@@ -98,15 +98,17 @@ extension AgentPB.Access {
             case .revoke(let role, let changed), .grant(let role, let changed):
                 let present = roles.first { $0.name == role }?.grants.first { $0.key == changed.key && $0.rangeEnd == changed.rangeEnd }
                 guard let present, !current.roles.contains(where: { $0.name == role && $0.grants.contains(present) }),
-                    change != .grant(role: role, changed) || changed.kind == AgentPB.AccessGrant.read
+                    !wanted.roles.contains(where: { $0.name == role && $0.grants.contains { $0.covers(present) } })
                 else { return nil }
                 let key = String(decoding: present.key.prefix { $0 != 0 }, as: UTF8.self).reported
                 let text = "its role loses a permission on \(key.isEmpty ? "all keys" : key) that the inventory does not list"
                 return (String(role.trimmingPrefix(Self.rolePrefix)).reported, text)
             case .revokeRole(let role, let user) where !current.users.contains(where: { $0.name == user && $0.roles.contains(role) }):
                 return (user.reported, "its user loses the role \(role). Check that its prefixes cover all keys that it uses")
-            case .deleteRole(let role) where !current.roles.contains(where: { $0.name == role }):
-                let names = users.filter { $0.roles.contains(role) }.map(\.name.reported).joined(separator: ", ")
+            case .deleteRole(let role):
+                let holders = users.filter { $0.roles.contains(role) }.map(\.name)
+                let others = holders.filter { name in !Application.isUserOfPassword(name) && !current.users.contains { $0.name == name } }
+                let names = others.map(\.reported).joined(separator: ", ")
                 return names.isEmpty ? nil : (names, "the role \(role.reported) is deleted, because no application in the inventory has it")
             default: return nil
             }
@@ -117,6 +119,13 @@ extension AgentPB.Access {
 extension AgentPB.AccessGrant {
     static let read: Int32 = 0
     static let readWrite: Int32 = 2
+
+    /// An empty end means a single key, and a zero byte means no end.
+    fileprivate func covers(_ other: Self) -> Bool {
+        func end(_ grant: Self) -> [UInt8] { grant.rangeEnd.isEmpty ? grant.key + [0] : grant.rangeEnd }
+        return (kind == Self.readWrite || kind == other.kind) && !other.key.lexicographicallyPrecedes(key)
+            && (rangeEnd == [0] || other.rangeEnd != [0] && !end(self).lexicographicallyPrecedes(end(other)))
+    }
 
     fileprivate init(prefix: String, kind: Int32) {
         let key = prefix == "*" ? [] : Array(prefix.utf8)

@@ -200,7 +200,8 @@ package struct Applications {
     /// What was granted by hand, and ends when the store's users and roles are made to match `target`.
     package func lossesOfManualAccess(under target: Inventory) -> [Loss] {
         let current = AgentPB.Access(of: inventory, record.credentials)
-        return Self.losses(access?.manualAccess(lostIn: .init(of: record, under: target), from: current) ?? [])
+        let reasons = access?.manualAccess(lostIn: .init(of: record, under: target), from: current) ?? []
+        return Self.losses(reasons.map { one in (one.name, reasons.filter { $0.name == one.name }.map(\.text).joined(separator: "; ")) })
     }
 
     /// Keeps the first reason of each name.
