@@ -161,6 +161,19 @@ def test_a_restored_alarm_is_reported(env, directory):
 
 
 @pytest.mark.qualify("applications")
+def test_a_member_that_requires_a_login_is_not_waited_for(env, directory):
+    plane = Plane(env, directory, "covey")
+    first = plane.nodes[0]
+    for words in (["user", "add", "root:secret"], ["user", "grant-role", "root", "root"], ["auth", "enable"]):
+        first.ctl(*words)
+    first.ctl("--user=root:secret", "snapshot", "save", plane.snapshot)
+    command = command_for_nodes(first.plan(plane.snapshot, "--members", plane.members).stdout)
+    results = [node.run(*command) for node in plane.nodes]
+    assert "requires a login" in results[-1]
+    first.ctl("--user=root:secret", "put", "after", "restore")
+
+
+@pytest.mark.qualify("applications")
 def test_repeated_restores_never_lower_the_revision(env, directory):
     plane = Plane(env, directory, "covey")
     first, revisions = plane.nodes[0], []
@@ -171,6 +184,6 @@ def test_repeated_restores_never_lower_the_revision(env, directory):
         revisions.append(json.loads(first.ctl("put", "after", "1", "-w", "json").stdout)["header"]["revision"])
     for node in plane.nodes[1:]:
         (node.manifests / "etcd.yaml").unlink()
-    until(lambda: "does not respond" in first.plan(plane.snapshot, "--members", plane.members), "the quorum is not lost")
+    until(lambda: "cannot be read" in first.plan(plane.snapshot, "--members", plane.members), "the quorum is not lost")
     identifier = command_for_nodes(first.plan(plane.snapshot, "--members", plane.members).stdout)[-1]
     assert revisions[0] < revisions[1] < int(identifier.partition("-")[0])

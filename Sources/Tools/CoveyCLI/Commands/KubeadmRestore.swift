@@ -3,7 +3,9 @@
 
 import Advice
 import CLI
+import CoveyClient
 import Formats
+import GRPC
 import Glibc
 import IO
 import Inventory
@@ -110,7 +112,7 @@ private struct StackedRestore {
         let omitted = (state?.members ?? []).map(\.name).filter { name in !members.contains { $0.name == name } }.joined(separator: ", ")
         let warning =
             state == nil
-            ? "This node's member does not respond, so check that no node is missing. One that is would keep serving the old data."
+            ? "This node's member cannot be read, so check that no node is missing. One that is would keep serving the old data."
             : omitted.isEmpty ? nil : "NOT LISTED: \(omitted). Stop etcd and the API server there, or they keep serving the old data."
         let moved = (state?.members ?? []).compactMap { present in
             members.first { $0.name == present.name && $0.peerURL != present.peerURL }.map {
@@ -205,19 +207,28 @@ private struct StackedRestore {
         let rest = "Now run the same command, with this --id, on \(waiting.joined(separator: ", "))."
         let hasQuorum = 2 * waiting.count < members.count
         var hasAlarm = false
+        var needsLogin = false
         if hasQuorum {
             try StaticMember.wait("most nodes are restored, but this member does not serve. Check that the others reach \(member.peerURL)")
             {
-                guard let state = member.state() else { return false }
-                hasAlarm = state.hasAlarm
-                return state.cluster == founders.cluster.rawValue && state.revision >= revision
+                do throws(ClientError) {
+                    let state = try member.readState()
+                    hasAlarm = state.hasAlarm
+                    return state.cluster == founders.cluster.rawValue && state.revision >= revision
+                } catch {
+                    needsLogin = error.is(EtcdError.permissionDenied) || error.is(EtcdError.userEmpty)
+                    return needsLogin
+                }
             }
         }
         if hasAlarm {
             TerminalOutput.error("! WRITES ARE REFUSED, because the snapshot has an alarm. To clear it: docs/how-to/kubernetes.md\n")
         }
-        if values.asJSON { TerminalOutput.json(["isServing": .bool(hasQuorum), "waiting": .array(waiting.map { .string($0) })]) }
-        let state = hasQuorum ? "is restored, and serves" : "is restored, and serves as soon as most members are"
-        TerminalOutput.data("\(member.name) \(state). \(waiting.isEmpty ? "All members run the restored data." : rest)\n")
+        let isServing: JSONValue = needsLogin ? .null : .bool(hasQuorum)
+        if values.asJSON { TerminalOutput.json(["isServing": isServing, "waiting": .array(waiting.map { .string($0) })]) }
+        let state =
+            needsLogin
+            ? "but requires a login, so check yourself that it serves" : hasQuorum ? "and serves" : "and serves as soon as most members are"
+        TerminalOutput.data("\(member.name) is restored, \(state). \(waiting.isEmpty ? "All members run the restored data." : rest)\n")
     }
 }

@@ -102,12 +102,15 @@ struct StaticMember: Sendable {
         return TLSCredentials(trustedCA: ca, certificate: certificate, key: key)
     }
 
-    /// Nil unless it serves a linearizable read. kubeadm's server certificates also work for clients.
-    func state() -> State? {
+    /// Nil unless it serves a linearizable read.
+    func state() -> State? { try? readState() }
+
+    /// kubeadm's server certificates also work for clients, unless authentication is enabled.
+    func readState() throws(ClientError) -> State {
         var configuration = ClientConfiguration(
             endpoints: (pod.flags["advertise-client-urls"] ?? "").split(separator: ",").map(String.init))
         configuration.tls = credentials("").tls
-        return try? blockOn { [configuration] () throws(ClientError) -> State in
+        return try blockOn { [configuration] () throws(ClientError) -> State in
             let client = try Client(configuration)
             defer { client.close() }
             let read = try await client.kv.range(RangeRequest(key: [0], countOnly: true), CallOptions(deadline: .after(.seconds(3))))
