@@ -59,8 +59,9 @@ package struct EngineMigration: Procedure {
             if let obstacle = check.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
             if check.isIrreversible { proposal.impact.losses.append(.leaveEtcd34) }
         }
-        if !isResuming, let applications = Applications(view, now: coordinator.environment.runtime.now) {
-            proposal.impact.losses += applications.lossesOfManualAccess(under: target.inventory)
+        if !isResuming, let record = view.record?.content {
+            let access = Applications(view, now: coordinator.environment.runtime.now)?.access
+            proposal.impact.losses += access?.manualLosses(in: record, under: target.inventory) ?? []
         }
         proposal.requiresAllHosts = true
         return proposal

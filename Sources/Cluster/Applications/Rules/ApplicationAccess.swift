@@ -91,7 +91,14 @@ extension AgentPB.Access {
         return changes + roles.filter { role in !wanted.roles.contains { $0.name == role.name } }.map { .deleteRole($0.name) }
     }
 
-    /// What those changes take away although `current` has not given it, so that no comparison of inventories shows the loss.
+    /// What was granted by hand, and ends when these users and roles are made to match `target`.
+    package func manualLosses(in record: ClusterRecord, under target: Inventory) -> [Loss] {
+        let current = Self(of: record.inventory.inventory, record.credentials)
+        let reasons = Dictionary(grouping: manualAccess(lostIn: Self(of: record, under: target), from: current), by: \.name)
+        return reasons.sorted { $0.key < $1.key }.map { .application($0.key, $0.value.map(\.text).joined(separator: "; ")) }
+    }
+
+    /// What the changes take away although `current` has not given it, so that no comparison of inventories shows the loss.
     func manualAccess(lostIn wanted: Self, from current: Self) -> [(name: String, text: String)] {
         changes(to: wanted).compactMap { change in
             switch change {
@@ -144,6 +151,12 @@ extension Application {
         func covers(_ prefixes: [String], _ prefix: String) -> Bool { prefixes.contains { $0 == "*" || prefix.hasPrefix($0) } }
         return writePrefixes.filter { !covers(successor.writePrefixes, $0) }
             + readPrefixes.filter { !covers(successor.writePrefixes + successor.readPrefixes, $0) }
+    }
+
+    /// Whether it has had a certificate revoked, and has a connector that awaits one.
+    func isReturning(to record: ClusterRecord) -> Bool {
+        record.revoked.contains { $0.application == name }
+            && connectors.contains { connector in !record.credentials.contains { $0.connector == connector.entry.id } }
     }
 
     /// Each password has a user of its own, so that one host's can be withdrawn.

@@ -197,13 +197,6 @@ package struct Applications {
         return Self.losses(removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target) + certificates)
     }
 
-    /// What was granted by hand, and ends when the store's users and roles are made to match `target`.
-    package func lossesOfManualAccess(under target: Inventory) -> [Loss] {
-        let current = AgentPB.Access(of: inventory, record.credentials)
-        let reasons = access?.manualAccess(lostIn: .init(of: record, under: target), from: current) ?? []
-        return Self.losses(reasons.map { one in (one.name, reasons.filter { $0.name == one.name }.map(\.text).joined(separator: "; ")) })
-    }
-
     /// Keeps the first reason of each name.
     private static func losses(_ reasons: Reasons) -> [Loss] {
         var names: Set<String> = []
@@ -425,14 +418,6 @@ package struct Applications {
             + young.map {
                 "\($0.name) has run for less than a day, so it may not have seen every client that has a certificate of your own"
             }
-    }
-
-    /// For the generic applications whose connectors are admitted again.
-    package func notesOnReturning(under target: Inventory) -> [String] {
-        target.applications.filter { application in
-            application.kind == .generic && application.connectors.contains { !isCertified($0) }
-                && record.revoked.contains { $0.application == application.name }
-        }.map { "if \($0.name) has run since its certificate was revoked, RESTART it afterwards: most clients keep that certificate" }
     }
 
     /// For the plan of a restore; empty if all known applications are in the inventory.

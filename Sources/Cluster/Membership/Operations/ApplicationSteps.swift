@@ -106,9 +106,9 @@ package struct CredentialChange: Procedure {
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) throws(OperationError) -> Proposal {
         var proposal = Proposal()
-        if changesUsers, !isResuming, let inventory = view.record?.inventory.inventory {
+        if changesUsers, !isResuming, let record = view.record?.content {
             let applications = Applications(view, now: coordinator.environment.runtime.now)
-            proposal.impact.losses = applications?.lossesOfManualAccess(under: inventory) ?? []
+            proposal.impact.losses = applications?.access?.manualLosses(in: record, under: record.inventory.inventory) ?? []
         }
         guard credential == nil || proposal.impact.losses.isEmpty else {
             let apply = Remedy.apply.command(file: coordinator.file)

@@ -94,7 +94,7 @@ package struct ChangePlanner {
 
     private mutating func planApplications() throws(Refusal) {
         guard let record = view.record?.content, let applications = Applications(view, now: desired.now) else { return }
-        let manual = applications.lossesOfManualAccess(under: inventory)
+        let manual = applications.access?.manualLosses(in: record, under: inventory) ?? []
         // Only an operator can confirm these, and a dead member must not wait for that.
         guard desired.mayRevoke || manual.isEmpty else {
             return plan.notes.append("the applications' users and roles were changed by hand, so they are left to an operator")
@@ -107,7 +107,9 @@ package struct ChangePlanner {
             }
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.configureApplications, losses: manual)
-            plan.notes += applications.notesOnReturning(under: inventory)
+            plan.notes += inventory.applications.filter { $0.kind == .generic && $0.isReturning(to: record) }.map {
+                "if \($0.name) has run since its certificate was revoked, RESTART it afterwards: most clients keep that certificate"
+            }
         }
         guard desired.mayRevoke, inventory.engine != .covey else { return }
         // etcd also keeps a watch whose permission has ended.
