@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import json
 import re
 import time
 from collections.abc import Callable
@@ -301,6 +302,38 @@ def restore_to_before_a_switchover(site, oracle, random):
     locks = site.operator.json(f"covey ctl get {site.patroni.LEADER_KEY} -w json").get("kvs", [])
     expect(all(lock["create_revision"] > revision for lock in locks), f"{former.name} has the lock again")
     retry(lambda: site.patroni.set_lock_ttl(30))
+
+
+@step(has_outage=True)
+def restore_to_before_the_primary_joined(site, oracle, random):
+    """In `failsafe_mode`, only the members that the restored data lists may lead."""
+    patroni = site.patroni
+    wait_for_backup(site)
+    former, successor = retry(patroni.roles)
+    patroni.api(former, "PATCH", "/config", {"failsafe_mode": True})
+    successor.run(["systemctl", "stop", patroni.unit])
+
+    def candidates():
+        return list(json.loads(site.operator.run("covey ctl get /service/shop/failsafe --print-value-only").strip() or "{}"))
+
+    until(lambda: candidates() == [former.name], 90, "Patroni still lists the replica", pause=1)
+    stale = site.operator.json("covey ctl get /service/shop/failsafe -w json")["header"]["revision"]
+    successor.run(["systemctl", "start", patroni.unit])
+    oracle.expect_working()
+    patroni.api(former, "POST", "/switchover", {"leader": former.name, "candidate": successor.name})
+    oracle.expect_working()
+    wait_for_backup(site)
+    # A slow restore also makes the primary read-only, so that it must win an election.
+    for host in (former, successor):
+        host.run(["systemctl", "stop", patroni.unit])
+    restore(site, oracle, f"--revision {stale}", stale)
+    assert candidates() == [former.name]
+    site.operator.run(*guide("patroni", "Restore the cluster under Patroni"))
+    successor.run(["systemctl", "start", patroni.unit])
+    retry(lambda: patroni.api(successor, "GET", "/primary"))
+    former.run(["systemctl", "start", patroni.unit])
+    assert retry(patroni.roles) == (successor, former)
+    patroni.api(successor, "PATCH", "/config", {"failsafe_mode": None})
 
 
 @step()

@@ -5,7 +5,7 @@ package enum LeaseNotice {
     private static let patroniNamespace = "/service/"
     private static let patroniWarning = """
           - PATRONI CAN LOSE COMMITTED ROWS: its record of the primary's position goes back too, so a lagging replica may promote itself.
-            FIRST stop Patroni on the replicas, and start them when the primary has the lock again: docs/how-to/patroni.md
+            FIRST stop Patroni on the replicas. Afterwards, delete its outdated keys, or it may elect no primary: docs/how-to/patroni.md
 
         """
 
