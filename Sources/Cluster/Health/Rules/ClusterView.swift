@@ -147,7 +147,8 @@ package struct ClusterView: Sendable {
                 .migrate(engine: engine))
         }
         guard record?.inventory.inventory.engine.name == inventory.engine.name else {
-            throw Refusal("ENGINE", what, "To keep the engine, set engine: \(engine). To change it", migration)
+            throw Refusal(
+                "ENGINE", what, "To keep the engine, or to apply other edits first, set engine: \(engine). To change it", migration)
         }
         throw Refusal("ENGINE", what, "No migration was started, so the host is at fault", .rebuild(host: name), .evict(host: name))
     }
