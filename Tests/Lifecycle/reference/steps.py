@@ -268,9 +268,24 @@ def restore(site, oracle, options, at_least):
     return plan
 
 
+@contextlib.contextmanager
+def following_the_patroni_guide(site):
+    """Encloses a restore. The replica lags, and the primary must keep its role."""
+    patroni = site.patroni
+    primary, replica = retry(patroni.roles)
+    replica.run(["systemctl", "stop", patroni.unit])
+    patroni.commit(primary)
+    primary.run(["systemctl", "stop", patroni.unit])
+    yield
+    site.operator.run(*guide("patroni", "Restore the cluster under Patroni"))
+    primary.run(["systemctl", "start", patroni.unit])
+    retry(lambda: patroni.api(primary, "GET", "/primary"))
+    replica.run(["systemctl", "start", patroni.unit])
+    assert retry(patroni.roles) == (primary, replica)
+
+
 @step(has_outage=True)
 def restore_to_a_point_in_time(site, oracle, random):
-    """Follows the Patroni guide."""
     revision = wait_for_backup(site)
     moment = int(site.clock.now()) + 1
     until(lambda: site.clock.now() > moment + 1, 5, "the clock has stopped")
@@ -278,15 +293,9 @@ def restore_to_a_point_in_time(site, oracle, random):
     site.operator.run(f"covey ctl del {next(iter(site.recorder.acknowledged()))}")
     oracle.expect_working()
     wait_for_backup(site)
-    primary, replica = retry(site.patroni.roles)
-    replica.run(["systemctl", "stop", site.patroni.unit])
-    site.patroni.commit(primary)
-    plan = restore(site, oracle, time.strftime("--at %Y-%m-%dT%H:%M:%SZ", time.gmtime(moment)), revision)
+    with following_the_patroni_guide(site):
+        plan = restore(site, oracle, time.strftime("--at %Y-%m-%dT%H:%M:%SZ", time.gmtime(moment)), revision)
     assert "FIRST stop Patroni on the replicas" in plan
-    site.operator.run(*guide("patroni", "Restore the cluster under Patroni"))
-    retry(lambda: site.patroni.api(primary, "GET", "/primary"))
-    replica.run(["systemctl", "start", site.patroni.unit])
-    assert retry(site.patroni.roles) == (primary, replica)
 
 
 @step(has_outage=True)
@@ -306,7 +315,7 @@ def restore_to_before_a_switchover(site, oracle, random):
 
 @step(has_outage=True)
 def restore_to_before_the_primary_joined(site, oracle, random):
-    """In `failsafe_mode`, only the members that the restored data lists may lead."""
+    """In `failsafe_mode`, only the members that the restored data lists may lead. Its configuration also lacks a slot."""
     patroni = site.patroni
     wait_for_backup(site)
     former, successor = retry(patroni.roles)
@@ -322,18 +331,15 @@ def restore_to_before_the_primary_joined(site, oracle, random):
     oracle.expect_working()
     patroni.api(former, "POST", "/switchover", {"leader": former.name, "candidate": successor.name})
     oracle.expect_working()
+    patroni.api(successor, "PATCH", "/config", {"slots": {"cdc": {"type": "physical"}}})
+    slot = "select restart_lsn from pg_replication_slots where slot_name = 'cdc'"
+    position = until(lambda: patroni.sql(successor, slot), 30, "Patroni has not created the slot", pause=1)
     wait_for_backup(site)
-    # A slow restore also makes the primary read-only, so that it must win an election.
-    for host in (former, successor):
-        host.run(["systemctl", "stop", patroni.unit])
-    restore(site, oracle, f"--revision {stale}", stale)
-    assert candidates() == [former.name]
-    site.operator.run(*guide("patroni", "Restore the cluster under Patroni"))
-    successor.run(["systemctl", "start", patroni.unit])
-    retry(lambda: patroni.api(successor, "GET", "/primary"))
-    former.run(["systemctl", "start", patroni.unit])
-    assert retry(patroni.roles) == (successor, former)
-    patroni.api(successor, "PATCH", "/config", {"failsafe_mode": None})
+    with following_the_patroni_guide(site):
+        restore(site, oracle, f"--revision {stale}", stale)
+        assert candidates() == [former.name]
+    assert "cdc" in retry(lambda: patroni.api(successor, "GET", "/config")) and patroni.sql(successor, slot) == position
+    patroni.api(successor, "PATCH", "/config", {"failsafe_mode": None, "slots": None})
 
 
 @step()

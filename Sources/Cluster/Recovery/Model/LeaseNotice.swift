@@ -4,8 +4,8 @@ package enum LeaseNotice {
     private static let prefixesMax = 12
     private static let patroniNamespace = "/service/"
     private static let patroniWarning = """
-          - PATRONI CAN LOSE COMMITTED ROWS: its record of the primary's position goes back too, so a lagging replica may promote itself.
-            FIRST stop Patroni on the replicas. Afterwards, delete its outdated keys, or it may elect no primary: docs/how-to/patroni.md
+          - PATRONI CAN LOSE COMMITTED ROWS if it sees its restored keys: a lagging replica may promote itself, and its old configuration
+            may rewind the primary. FIRST stop Patroni on the replicas AND THEN ON THE PRIMARY, and follow docs/how-to/patroni.md
 
         """
 
