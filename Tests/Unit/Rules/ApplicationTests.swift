@@ -261,6 +261,7 @@ import Testing
         var present = wanted
         present.users = ["app", "app.mine", "app.0123abcd"].map { .init(name: $0, roles: ["covey:app:app"]) }
         #expect(present.changes(to: wanted) == [.deleteUser("app.0123abcd")])
+        #expect(!present.changes(to: .init()).contains(.deleteUser("app.mine")))
         present.users[0].roles.append("root")
         #expect(present.changes(to: wanted).first == .revokeRole("root", user: "app"))
     }

@@ -73,7 +73,8 @@ extension AgentPB.Access {
             user.roles.contains(Self.role(ofUser: user.name)) && !wanted.users.contains { $0.name == user.name }
         }
         let former = others.filter { user in
-            Application.isUserOfPassword(user.name) || !wanted.roles.contains { $0.name == Self.role(ofUser: user.name) }
+            Application.isUserOfPassword(user.name)
+                || !user.name.contains(".") && !wanted.roles.contains { $0.name == Self.role(ofUser: user.name) }
         }
         let kept = others.filter { !former.contains($0) && !$0.name.contains(".") }
         for user in wanted.users + kept.map({ .init(name: $0.name) }) {
