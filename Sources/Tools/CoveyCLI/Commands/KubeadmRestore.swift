@@ -228,7 +228,8 @@ private struct StackedRestore {
         if values.asJSON { TerminalOutput.json(["isServing": isServing, "waiting": .array(waiting.map { .string($0) })]) }
         let state =
             needsLogin
-            ? "but requires a login, so check yourself that it serves" : hasQuorum ? "and serves" : "and serves as soon as most members are"
+            ? "but requires a login, so check yourself that it accepts writes"
+            : hasQuorum ? "and serves" : "and serves as soon as most members are"
         TerminalOutput.data("\(member.name) is restored, \(state). \(waiting.isEmpty ? "All members run the restored data." : rest)\n")
     }
 }
