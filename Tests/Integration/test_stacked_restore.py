@@ -161,6 +161,22 @@ def test_a_restored_alarm_is_reported(env, directory):
 
 
 @pytest.mark.qualify("applications")
+def test_a_copy_of_etcds_database_file_is_restored_with_a_digest(env, directory):
+    plane = Plane(env, directory, "etcd35")
+    first = plane.nodes[0]
+    (first.manifests / "etcd.yaml").rename(first.directory / "etcd.yaml")
+    until(lambda: not first.kubelet.running, "the member is not stopped")
+    copy = first.directory / "db"
+    copy.write_bytes((first.data / "member/snap/db").read_bytes())
+    (first.directory / "etcd.yaml").rename(first.manifests / "etcd.yaml")
+    assert "member/snap/db" in first.plan(copy, "--members", plane.members, code=2)
+    subprocess.run("{ cat db; openssl dgst -sha256 -binary db; } > monday.db", shell=True, cwd=first.directory, check=True)
+    command = command_for_nodes(first.plan(first.directory / "monday.db", "--members", plane.members).stdout)
+    assert "is restored, and serves" in [node.run(*command) for node in plane.nodes][-1]
+    first.ctl("put", "after", "restore")
+
+
+@pytest.mark.qualify("applications")
 def test_a_member_that_requires_a_login_is_not_waited_for(env, directory):
     plane = Plane(env, directory, "covey")
     first = plane.nodes[0]

@@ -363,7 +363,8 @@ struct SnapshotFileInfo {
         guard SnapshotFileLayout.layout(fileBytes: Int(clamping: facts.size)).hasDigest else {
             throw OperationError(
                 .usage,
-                text: "\(path) is not a complete snapshot: the trailing SHA-256 is missing. It is truncated, or is not an etcd snapshot")
+                text: "\(path) is not a complete snapshot: the trailing SHA-256 is missing. It is truncated, or is not an etcd snapshot. "
+                    + "For a copy of etcd's member/snap/db, see docs/how-to/kubernetes.md")
         }
         guard let binary = MemberProcess.ownBinary() else {
             throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
