@@ -325,7 +325,9 @@ extension OperatorSession {
     func restoreNotice(leasedKeys: [(prefix: String, count: Int64)]?, areDropped: Bool, _ view: ClusterView) -> String {
         let mayUseLogin = mayAuthenticate(view) && (inventory.clientCA.isNone || inventory.clientCA.externalDirectory != nil)
         let login = "  - Passwords go back too. If the agents use a login, the cluster stays DOWN until they have the one of that time.\n"
+        let users = "  - Users and roles that were made by hand go back too. Afterwards, repeat any later grants AND REMOVALS.\n"
         return LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
+            + (mayAuthenticate(view) ? users : "")
             + (mayUseLogin ? login : "") + newTimelineNotice(view) + (Applications(view, now: runtime.now)?.restoreNotice ?? "")
     }
 
