@@ -160,6 +160,20 @@ import Testing
         #expect(try applications(seen: [connection]).symptoms.map(\.code) == [.applicationExpiry])
     }
 
+    @Test func `an expiry is announced although another host of the application has a successor`() throws {
+        let old = credential(daysLeft: 29)
+        let new = credential(serial: "2")
+        func findings(lastUse age: Int64) throws -> [Symptom] {
+            let use = AgentPB.SeenClient(serial: "1", name: "app", notBefore: old.notBefore, notAfter: old.notAfter, age: age)
+            return try applications(old, new, seen: [use, .init(serial: "2", name: "app", notAfter: new.notAfter)]).symptoms
+        }
+        #expect(try findings(lastUse: 600).map(\.code) == [.applicationExpiry] && findings(lastUse: 0).count == 1)
+        #expect(try findings(lastUse: 2 * Self.day).isEmpty)
+        var view = try Fixture.view(of: Fixture.record { $0.issued = [old, new] })
+        for name in view.members.keys { view.members[name]?.clients = nil }
+        #expect(Applications(view, now: Fixture.now)?.symptoms.map(\.code) == [.applicationExpiry])
+    }
+
     @Test func `a short certificate whose start was not recorded is judged by the one that a member has seen`() throws {
         var short = credential(daysLeft: 6)
         short.notBefore = 0
