@@ -1154,6 +1154,17 @@ def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory
     operator.wait_until_healthy(["n1"])
 
 
+def test_a_restore_of_a_prefix_leaves_patronis_keys_alone(env, directory):
+    operator = Deployment(env, directory, voters=1).bootstrap().operator
+    for key, value in (("/db/shop/initialize", "7321654987321654987"), ("/db/shop/config", "old"), ("/db/notes", "old")):
+        operator.ctl("put", key, value)
+    operator.ctl("snapshot", "save", "old.db")
+    for key in ("/db/shop/config", "/db/notes"):
+        operator.ctl("put", key, "new")
+    assert "left out: /db/shop/" in operator.covey("restore", "old.db", "--prefix=/db/", "--overwrite")
+    assert "new" in operator.ctl("get", "/db/shop/config").stdout and "old" in operator.ctl("get", "/db/notes").stdout
+
+
 @pytest.mark.parametrize("kind", ENGINES)
 def test_a_restore_returns_no_lock_unless_the_leases_are_kept(env, directory, kind):
     operator = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap().operator

@@ -247,8 +247,14 @@ private struct RestoreBackupCommand {
         defer { client.close() }
         let (overwrites, isDryRun) = (command.values.bool("overwrite"), command.values.bool("dry-run"))
         var counts: [KeyRestore.Outcome: Int] = [:]
-        let skipped = command.flag("keep-leases") ? 0 : keys.pairs.count(where: \.hadLease)
-        for pair in keys.pairs where skipped == 0 || !pair.hadLease {
+        let scopes = isPrefix ? keys.patroniScopes : []
+        for scope in scopes {
+            let name = String(decoding: scope, as: UTF8.self).reported
+            TerminalOutput.data("left out: \(name), because Patroni can lose rows if it sees old keys. See docs/how-to/patroni.md\n")
+        }
+        let pairs = keys.pairs.filter { pair in !scopes.contains { pair.key.starts(with: $0) } }
+        let skipped = command.flag("keep-leases") ? 0 : pairs.count(where: \.hadLease)
+        for pair in pairs where skipped == 0 || !pair.hadLease {
             try session.runtime.checkInterruption(before: String(decoding: pair.key, as: UTF8.self))
             do throws(ClientError) {
                 let outcome = try await keys.put(pair, client, overwrites: overwrites, isDryRun: isDryRun)
@@ -272,7 +278,7 @@ private struct RestoreBackupCommand {
         if skipped > 0 {
             TerminalOutput.data(
                 "\(skipped) had leases, and were left out, because they may be locks. To restore those too: --keep-leases\n")
-        } else if written > 0, keys.pairs.contains(where: \.hadLease) {
+        } else if written > 0, pairs.contains(where: \.hadLease) {
             TerminalOutput.data("Some of these keys had leases that no longer exist: they will not expire until you delete them.\n")
         }
         return 0

@@ -35,6 +35,15 @@ package struct KeyRestore: Sendable {
         self.pairs = pairs
     }
 
+    /// The prefixes of Patroni's clusters. Each has a key with the system identifier of its database.
+    package var patroniScopes: [[UInt8]] {
+        let name = Array("/initialize".utf8)
+        return pairs.filter {
+            $0.key.suffix(name.count) == name[...] && $0.value.count >= 10 && UInt64(String(decoding: $0.value, as: UTF8.self)) != nil
+        }
+        .map { Array($0.key.dropLast(name.count - 1)) }
+    }
+
     /// With `isDryRun` nothing is written, but the outcome is the same.
     package func put(
         _ pair: KeyValue, _ client: Client, overwrites: Bool, isDryRun: Bool
