@@ -154,7 +154,7 @@ import Testing
         let new = credential(serial: "2")
         #expect(try applications(old).symptoms.map(\.code) == [.applicationExpiry])
         #expect(try applications(old, new).symptoms.map(\.code) == [.applicationExpiry])
-        #expect(try applications(old, new, seen: [.init(serial: "2", name: "app")]).symptoms.isEmpty)
+        #expect(try applications(old, new, seen: [.init(serial: "2", name: "app")]).symptoms.map(\.level) == [.healthy])
         let connection = AgentPB.SeenClient(serial: "1", name: "app", address: "10.0.1.1", notBefore: old.notBefore, notAfter: old.notAfter)
         #expect(try applications(old, new, seen: [connection]).symptoms.map(\.code) == [.applicationExpiry])
         #expect(try applications(seen: [connection]).symptoms.map(\.code) == [.applicationExpiry])
@@ -168,7 +168,7 @@ import Testing
             return try applications(old, new, seen: [use, .init(serial: "2", name: "app", notAfter: new.notAfter)]).symptoms
         }
         #expect(try findings(lastUse: 600).map(\.code) == [.applicationExpiry] && findings(lastUse: 0).count == 1)
-        #expect(try findings(lastUse: 2 * Self.day).isEmpty)
+        #expect(try findings(lastUse: 2 * Self.day).map(\.level) == [.healthy])
         var view = try Fixture.view(of: Fixture.record { $0.issued = [old, new] })
         for name in view.members.keys { view.members[name]?.clients = nil }
         #expect(Applications(view, now: Fixture.now)?.symptoms.map(\.code) == [.applicationExpiry])

@@ -541,11 +541,11 @@ package struct Applications {
     /// A successor on one host says nothing about the others. This cannot degrade the cluster, because nothing shows that all have it.
     private var supersededCopies: [Symptom] {
         record.credentials.filter { $0.connector.isEmpty && now - $0.notAfter < Self.day && !newest.contains($0) }.compactMap { old in
-            let use = seen.filter { $0.serial == old.serial && $0.age < Self.day }.min { $0.age < $1.age }
+            let use = seen.filter { $0.serial == old.serial }.min { $0.age < $1.age }
             // The other rules report an open connection, and a successor that nobody uses.
-            let isReported = use?.age == 0 || !seen.contains { $0.name == use?.name && $0.notAfter > old.notAfter }
+            let isReported = use?.age == 0 || !newest.contains { $0.owner == old.owner && hasSeen($0.serial) }
             guard !seesClients || !isReported, let state = expiry(old.notBefore, old.notAfter) else { return nil }
-            let evidence = use.map { "It was used at \($0.address) \(CertificateExpiry.span($0.age)) ago" } ?? "Its use cannot be seen"
+            let evidence = use.map { "It was used at \($0.address) \(CertificateExpiry.span($0.age)) ago" } ?? "No member reports its use"
             let text = "an earlier certificate of \(holder(of: old)) \(state). \(evidence). Check that each host has a newer one"
             return Symptom(.applicationExpiry, .healthy, text)
         }
