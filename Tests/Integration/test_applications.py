@@ -1155,14 +1155,17 @@ def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory
 
 
 def test_a_restore_of_a_prefix_leaves_patronis_keys_alone(env, directory):
-    operator = Deployment(env, directory, voters=1).bootstrap().operator
+    operator = Deployment(env, directory, voters=1, applications="{bank: {kind: patroni, write: [/bank/]}}").bootstrap().operator
+    operator.ctl("put", "/bank/status", "old")
     for key, value in (("/db/shop/initialize", "7321654987321654987"), ("/db/shop/config", "old"), ("/db/notes", "old")):
         operator.ctl("put", key, value)
     operator.ctl("snapshot", "save", "old.db")
-    for key in ("/db/shop/config", "/db/notes"):
+    for key in ("/db/shop/config", "/db/notes", "/bank/status"):
         operator.ctl("put", key, "new")
     assert "left out: /db/shop/" in operator.covey("restore", "old.db", "--prefix=/db/", "--overwrite")
     assert "new" in operator.ctl("get", "/db/shop/config").stdout and "old" in operator.ctl("get", "/db/notes").stdout
+    assert "left out: /bank/" in operator.covey("restore", "old.db", "--key=/bank/status", "--overwrite")
+    assert "new" in operator.ctl("get", "/bank/status").stdout
 
 
 @pytest.mark.parametrize("kind", ENGINES)

@@ -247,8 +247,9 @@ private struct RestoreBackupCommand {
         defer { client.close() }
         let (overwrites, isDryRun) = (command.values.bool("overwrite"), command.values.bool("dry-run"))
         var counts: [KeyRestore.Outcome: Int] = [:]
-        let scopes = isPrefix ? keys.patroniScopes : []
-        for scope in scopes {
+        let listed = command.inventory.applications.filter { $0.kind == .patroni }.flatMap(\.writePrefixes).map { Array($0.utf8) }
+        let scopes = Set(keys.patroniScopes + listed).filter { scope in keys.pairs.contains { $0.key.starts(with: scope) } }
+        for scope in scopes.sorted(by: { $0.lexicographicallyPrecedes($1) }) {
             let name = String(decoding: scope, as: UTF8.self).reported
             TerminalOutput.data("left out: \(name), because Patroni can lose rows if it sees old keys. See docs/how-to/patroni.md\n")
         }
