@@ -1166,6 +1166,9 @@ def test_a_restore_of_a_prefix_leaves_patronis_keys_alone(env, directory):
     assert "new" in operator.ctl("get", "/db/shop/config").stdout and "old" in operator.ctl("get", "/db/notes").stdout
     assert "left out: /bank/" in operator.covey("restore", "old.db", "--key=/bank/status", "--overwrite")
     assert "new" in operator.ctl("get", "/bank/status").stdout
+    operator.configure(applications=None)
+    operator.covey("apply", "--yes")
+    assert "If Patroni uses this cluster" in operator.covey("restore", "old.db", "--dry-run")
 
 
 @pytest.mark.parametrize("kind", ENGINES)

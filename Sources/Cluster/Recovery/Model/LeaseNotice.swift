@@ -9,10 +9,13 @@ package enum LeaseNotice {
 
         """
 
-    /// For a plan. `counts` has the leased keys by prefix; nil if they are unknown.
-    package static func text(_ counts: [(prefix: String, count: Int64)]?, areDropped: Bool, listsPatroni: Bool = false) -> String {
-        let hasPatroni = listsPatroni || counts?.contains { $0.prefix.hasPrefix(patroniNamespace) } == true
-        return leases(counts, areDropped: areDropped) + (hasPatroni ? patroniWarning : "")
+    /// An unlisted Patroni may use any namespace.
+    private static let patroniHint = "  - If Patroni uses this cluster, it can LOSE COMMITTED ROWS. FIRST follow docs/how-to/patroni.md\n"
+
+    /// For a plan. `counts` has the leased keys by prefix; nil if they are unknown. `listsPatroni` is nil if there is no inventory.
+    package static func text(_ counts: [(prefix: String, count: Int64)]?, areDropped: Bool, listsPatroni: Bool? = nil) -> String {
+        let hasPatroni = listsPatroni == true || counts?.contains { $0.prefix.hasPrefix(patroniNamespace) } == true
+        return leases(counts, areDropped: areDropped) + (hasPatroni ? patroniWarning : listsPatroni == nil ? "" : patroniHint)
     }
 
     private static func leases(_ counts: [(prefix: String, count: Int64)]?, areDropped: Bool) -> String {
