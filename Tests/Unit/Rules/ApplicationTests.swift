@@ -280,6 +280,16 @@ import Testing
         #expect(present.changes(to: wanted).first == .revokeRole("root", user: "app"))
     }
 
+    @Test func `users and roles that no member has reported may have been changed by hand`() throws {
+        let record = try #require(try viewWithConnector().record?.content)
+        let listed = record.inventory.inventory
+        let unlisted = try Fixture.document().inventory
+        #expect(AgentPB.Access.manualLosses(of: nil, in: record, under: listed).count == 1)
+        #expect(AgentPB.Access.manualLosses(of: nil, in: record, under: unlisted).count == 1)
+        #expect(AgentPB.Access.manualLosses(of: .init(of: record, under: listed), in: record, under: listed).isEmpty)
+        #expect(AgentPB.Access.manualLosses(of: nil, in: try Fixture.record(), under: unlisted).isEmpty)
+    }
+
     @Test func `whatever was granted by hand is named before it is taken away`() throws {
         let listed = try access("write: [/app/], read: [/shared/]")
         func losses(under wanted: AgentPB.Access = listed, _ change: (inout AgentPB.Access) -> Void) -> [String] {

@@ -61,7 +61,7 @@ package struct EngineMigration: Procedure {
         }
         if !isResuming, let record = view.record?.content {
             let access = Applications(view, now: coordinator.environment.runtime.now)?.access
-            proposal.impact.losses += access?.manualLosses(in: record, under: target.inventory) ?? []
+            proposal.impact.losses += AgentPB.Access.manualLosses(of: access, in: record, under: target.inventory)
         }
         proposal.requiresAllHosts = true
         return proposal

@@ -92,10 +92,16 @@ extension AgentPB.Access {
         return changes + roles.filter { role in !wanted.roles.contains { $0.name == role.name } }.map { .deleteRole($0.name) }
     }
 
-    /// What was granted by hand, and ends when these users and roles are made to match `target`.
-    package func manualLosses(in record: ClusterRecord, under target: Inventory) -> [Loss] {
+    /// What was granted by hand, and ends when the users and roles that are `present` are made to match `target`. Unknown ones may have
+    /// anything.
+    package static func manualLosses(of present: Self?, in record: ClusterRecord, under target: Inventory) -> [Loss] {
         let current = Self(of: record.inventory.inventory, record.credentials)
-        let reasons = Dictionary(grouping: manualAccess(lostIn: Self(of: record, under: target), from: current), by: \.name)
+        let wanted = Self(of: record, under: target)
+        guard let present else {
+            let text = "no member has reported the users and roles, so those who lose access cannot be named. Try again for their names"
+            return current.roles.isEmpty && wanted.roles.isEmpty ? [] : [.application("any users that were given access by hand", text)]
+        }
+        let reasons = Dictionary(grouping: present.manualAccess(lostIn: wanted, from: current), by: \.name)
         return reasons.sorted { $0.key < $1.key }.map { .application($0.key, $0.value.map(\.text).joined(separator: "; ")) }
     }
 

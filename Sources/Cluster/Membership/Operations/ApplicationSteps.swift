@@ -106,11 +106,14 @@ package struct CredentialChange: Procedure {
 
     package func propose(_ coordinator: Coordinator, _ view: ClusterView, isResuming: Bool) throws(OperationError) -> Proposal {
         var proposal = Proposal()
+        let access = Applications(view, now: coordinator.environment.runtime.now)?.access
         if changesUsers, !isResuming, let record = view.record?.content {
-            let applications = Applications(view, now: coordinator.environment.runtime.now)
-            proposal.impact.losses = applications?.access?.manualLosses(in: record, under: record.inventory.inventory) ?? []
+            proposal.impact.losses = AgentPB.Access.manualLosses(of: access, in: record, under: record.inventory.inventory)
         }
         guard credential == nil || proposal.impact.losses.isEmpty else {
+            guard access != nil else {
+                throw OperationError(.refused, text: "no member has reported the users and roles. Try again when the members serve")
+            }
             let apply = Remedy.apply.command(file: coordinator.file)
             throw OperationError(.refused, text: "the applications' users and roles were changed by hand. First: \(apply)")
         }

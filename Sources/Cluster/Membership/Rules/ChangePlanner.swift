@@ -94,13 +94,15 @@ package struct ChangePlanner {
 
     private mutating func planApplications() throws(Refusal) {
         guard let record = view.record?.content, let applications = Applications(view, now: desired.now) else { return }
-        let manual = applications.access?.manualLosses(in: record, under: inventory) ?? []
+        let endsCredentials = !AgentPB.IssuedCertificate.ended(in: record, by: inventory).isEmpty
+        let isNeeded = desired.certifiesConnectors || endsCredentials || applications.needsAccessChanges(for: inventory)
+        let manual = isNeeded ? AgentPB.Access.manualLosses(of: applications.access, in: record, under: inventory) : []
         // Only an operator can confirm these, and a dead member must not wait for that.
         guard desired.mayRevoke || manual.isEmpty else {
-            return plan.notes.append("the applications' users and roles were changed by hand, so they are left to an operator")
+            let reason = applications.access == nil ? "are not reported" : "were changed by hand"
+            return plan.notes.append("the applications' users and roles \(reason), so they are left to an operator")
         }
-        let endsCredentials = !AgentPB.IssuedCertificate.ended(in: record, by: inventory).isEmpty
-        if desired.certifiesConnectors || endsCredentials || applications.needsAccessChanges(for: inventory) {
+        if isNeeded {
             if inventory.applications.contains(where: \.kind.usesPassword), view.members.values.contains(where: \.runsEtcd34) {
                 throw Refusal(
                     "APPLICATIONS", "etcd 3.4 cannot be given the hash of a password", "Upgrade it, or create Patroni's user by hand.")
