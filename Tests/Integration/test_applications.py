@@ -1164,8 +1164,10 @@ def test_a_restore_of_a_prefix_leaves_patronis_keys_alone(env, directory):
         operator.ctl("put", key, "new")
     assert "left out: /db/shop/" in operator.covey("restore", "old.db", "--prefix=/db/", "--overwrite")
     assert "new" in operator.ctl("get", "/db/shop/config").stdout and "old" in operator.ctl("get", "/db/notes").stdout
-    assert "left out: /bank/" in operator.covey("restore", "old.db", "--key=/bank/status", "--overwrite")
-    assert "new" in operator.ctl("get", "/bank/status").stdout
+    for key, scope in (("/bank/status", "/bank/"), ("/db/shop/config", "/db/shop/")):
+        for option in (f"--key={key}", f"--prefix={key[:-1]}"):
+            assert f"left out: {scope}" in operator.covey("restore", "old.db", option, "--overwrite", code=3)
+            assert "new" in operator.ctl("get", key).stdout
     operator.configure(applications=None)
     operator.covey("apply", "--yes")
     assert "If Patroni uses this cluster" in operator.covey("restore", "old.db", "--dry-run")

@@ -247,13 +247,7 @@ private struct RestoreBackupCommand {
         defer { client.close() }
         let (overwrites, isDryRun) = (command.values.bool("overwrite"), command.values.bool("dry-run"))
         var counts: [KeyRestore.Outcome: Int] = [:]
-        let listed = command.inventory.applications.filter { $0.kind == .patroni }.flatMap(\.writePrefixes).map { Array($0.utf8) }
-        let scopes = Set(keys.patroniScopes + listed).filter { scope in keys.pairs.contains { $0.key.starts(with: scope) } }
-        for scope in scopes.sorted(by: { $0.lexicographicallyPrecedes($1) }) {
-            let name = String(decoding: scope, as: UTF8.self).reported
-            TerminalOutput.data("left out: \(name), because Patroni can lose rows if it sees old keys. See docs/how-to/patroni.md\n")
-        }
-        let pairs = keys.pairs.filter { pair in !scopes.contains { pair.key.starts(with: $0) } }
+        let pairs = try await pairsExceptPatronis(keys, selection: key, client)
         let skipped = command.flag("keep-leases") ? 0 : pairs.count(where: \.hadLease)
         for pair in pairs where skipped == 0 || !pair.hadLease {
             try session.runtime.checkInterruption(before: String(decoding: pair.key, as: UTF8.self))
@@ -283,6 +277,21 @@ private struct RestoreBackupCommand {
             TerminalOutput.data("Some of these keys had leases that no longer exist: they will not expire until you delete them.\n")
         }
         return 0
+    }
+
+    private func pairsExceptPatronis(_ keys: KeyRestore, selection: String, _ client: Client) async throws(OperationError)
+        -> [KeyRestore.KeyValue]
+    {
+        var known = command.inventory.applications.filter { $0.kind == .patroni }.flatMap(\.writePrefixes).map { Array($0.utf8) }
+        do { known += try await keys.patroniScopes(around: Array(selection.utf8), client) } catch { throw OperationError(error) }
+        let scopes = Set(known).filter { scope in keys.pairs.contains { $0.key.starts(with: scope) } }
+        let notice = scopes.map { String(decoding: $0, as: UTF8.self).reported }.sorted().map {
+            "left out: \($0), because Patroni can lose rows if it sees old keys. See docs/how-to/patroni.md\n"
+        }.joined()
+        let pairs = keys.pairs.filter { pair in !scopes.contains { pair.key.starts(with: $0) } }
+        guard !pairs.isEmpty else { throw OperationError(.refused, text: notice + "No other key was selected, so nothing was restored") }
+        TerminalOutput.data(notice)
+        return pairs
     }
 
     private func healthyMembersClient() async throws(OperationError) -> Client {

@@ -35,10 +35,16 @@ package struct KeyRestore: Sendable {
         self.pairs = pairs
     }
 
-    /// The prefixes of Patroni's clusters. Each has a key with the system identifier of its database.
-    package var patroniScopes: [[UInt8]] {
+    /// The prefixes of Patroni's clusters. Each has a key with the system identifier of its database. For a cluster that the `selection`
+    /// covers only in part, that key is looked up in the present data.
+    package func patroniScopes(around selection: [UInt8], _ client: Client) async throws(ClientError) -> [[UInt8]] {
         let name = Array("/initialize".utf8)
-        return pairs.filter {
+        var candidates = pairs
+        for end in selection.indices where selection[end] == name[0] {
+            let present = try await client.kv.range(RangeRequest(key: Array(selection[..<end]) + name)).kvs
+            candidates += present.map { KeyValue(key: $0.key, value: $0.value, hadLease: $0.lease != 0) }
+        }
+        return candidates.filter {
             $0.key.suffix(name.count) == name[...] && $0.value.count >= 10 && UInt64(String(decoding: $0.value, as: UTF8.self)) != nil
         }
         .map { Array($0.key.dropLast(name.count - 1)) }
