@@ -306,7 +306,8 @@ def restore_to_before_a_switchover(site, oracle, random):
     former, successor = retry(site.patroni.roles)
     site.patroni.api(former, "POST", "/switchover", {"leader": former.name, "candidate": successor.name})
     oracle.expect_working()
-    assert "/service/" in restore(site, oracle, f"--revision {revision}", revision).partition("DELETED: all leased keys")[2]
+    plan = restore(site, oracle, f"--revision {revision}", revision)
+    assert "/service/" in plan.partition("DELETED: all leased keys")[2] and "PATRONI HAS NOT BEEN STOPPED" in plan
 
     locks = site.operator.json(f"covey ctl get {site.patroni.LEADER_KEY} -w json").get("kvs", [])
     expect(all(lock["create_revision"] > revision for lock in locks), f"{former.name} has the lock again")
@@ -336,7 +337,7 @@ def restore_to_before_the_primary_joined(site, oracle, random):
     position = until(lambda: patroni.sql(successor, slot), 30, "Patroni has not created the slot", pause=1)
     wait_for_backup(site)
     with following_the_patroni_guide(site):
-        restore(site, oracle, f"--revision {stale}", stale)
+        assert "HAS NOT BEEN STOPPED" not in restore(site, oracle, f"--revision {stale}", stale)
         assert candidates() == [former.name]
     assert "cdc" in retry(lambda: patroni.api(successor, "GET", "/config")) and patroni.sql(successor, slot) == position
     patroni.api(successor, "PATCH", "/config", {"failsafe_mode": None, "slots": None})

@@ -420,10 +420,17 @@ package struct Applications {
             }
     }
 
-    /// For the plan of a restore; empty if all known applications are in the inventory.
+    /// For the plan of a restore; empty if all known applications are in the inventory, and no Patroni is known to be connected.
     package var restoreNotice: String {
-        guard !unmanaged.isEmpty else { return "" }
-        return "  - MAY CUT OFF \(unmanaged.map(holder).joined(separator: ", ")): users, roles and whether authentication is enabled "
+        let running = valid.filter { credential in
+            inventory.applications.contains { $0.name == credential.application && $0.kind == .patroni }
+                && seen.contains { $0.serial == credential.serial && $0.age == 0 && !$0.isProbe }
+        }
+        let names = Set(running.map(holder)).sorted().joined(separator: ", ")
+        let patroni = running.isEmpty ? "" : "  - PATRONI HAS NOT BEEN STOPPED. These are still connected: \(names)\n"
+        guard !unmanaged.isEmpty else { return patroni }
+        return patroni
+            + "  - MAY CUT OFF \(unmanaged.map(holder).joined(separator: ", ")): users, roles and whether authentication is enabled "
             + "are restored too. Only the applications in spec.applications get their present users back.\n"
     }
 
