@@ -491,7 +491,8 @@ private struct CARotationSteps: Sendable {
             guard let name = credential.application, !rotation.waived.contains(name), !clients.contains(where: { $0.name == name }) else {
                 continue
             }
-            clients.append(CARotation.Client(name: applications?.holder(of: credential) ?? name, address: "", age: nil))
+            let holder = applications?.holder(of: credential) ?? name
+            if !rotation.waived.contains(holder) { clients.append(CARotation.Client(name: holder, address: "", age: nil)) }
         }
         var seen: Set<String> = []
         return clients.filter { seen.insert("\($0.name) \($0.address)").inserted }
