@@ -15,13 +15,13 @@ package final class GRPCAgentTransport: AgentTransport {
     /// How long to wait for a connection, however long the call may take. systemd restarts a crashed agent after five seconds.
     private static let connectionWaitMax = Duration.seconds(15)
     /// How long probes get no second attempt after one has failed. The kernel accepts connections for a frozen agent, too.
-    private static let impatience = Duration.seconds(60)
+    private static let singleAttemptPeriod = Duration.seconds(60)
     private static let messageLengthMax = 2_000
 
     package let pendingRequests = PendingRequests()
     private let credentials: TLSCredentials
     private let channels = Mutex<[AgentAddress: GRPCChannel]>([:])
-    private let impatientUntil = Mutex<[AgentAddress: ContinuousClock.Instant]>([:])
+    private let singleAttemptUntil = Mutex<[AgentAddress: ContinuousClock.Instant]>([:])
 
     package init(_ credentials: TLSCredentials) { self.credentials = credentials }
 
@@ -39,12 +39,12 @@ package final class GRPCAgentTransport: AgentTransport {
             do throws(GRPCChannel.Failure) { return try await send(method, envelope, on: channel, seconds: seconds, policy) } catch {
                 // A quick failure, such as a rejected certificate, is not a sign of a busy agent.
                 if case .status = error { throw error }
-                if policy == .patientProbe, impatientUntil.withLock({ $0[agent]?.hasPassed == false }) { throw error }
+                if policy == .patientProbe, singleAttemptUntil.withLock({ $0[agent]?.hasPassed == false }) { throw error }
                 guard Clock.monotonic() - start > 2_000_000_000, await Self.isOnlySlow(channel, error, policy) else { throw error }
                 do throws(GRPCChannel.Failure) {
                     return try await send(method, envelope, on: channel, seconds: 3 * seconds, .repeatable)
                 } catch {
-                    if policy == .patientProbe { impatientUntil.withLock { $0[agent] = .after(Self.impatience) } }
+                    if policy == .patientProbe { singleAttemptUntil.withLock { $0[agent] = .after(Self.singleAttemptPeriod) } }
                     throw error
                 }
             }
