@@ -999,15 +999,20 @@ def with_own_client_ca(env, directory, ca, **options):
 
 
 @long
-def test_the_expiry_of_an_issuing_ca_is_announced_although_its_root_lasts(env, directory):
+@pytest.mark.parametrize("mode", ["files", "external"])
+def test_the_expiry_of_an_issuing_ca_is_announced_although_its_root_lasts(env, directory, mode):
     root, issuing = create_ca(f"{directory}/root"), Credentials.at(f"{directory}/issuing")
     openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "760", "-subj", "/CN=issuing",
             "-keyout", issuing.key, "-out", issuing.certificate, "-CA", root.certificate, "-CAkey", root.key,
             LD_PRELOAD=clock_library(pathlib.Path(directory), -700 * 86400))
-    issuing.certificate.write_text(issuing.certificate.read_text() + root.certificate.read_text())
-    cluster, put = with_own_client_ca(env, directory, root, voters=1)
-    put(issuing)
-    cluster.operator.covey("certs", "renew", "--yes")
+    if mode == "files":
+        issuing.certificate.write_text(issuing.certificate.read_text() + root.certificate.read_text())
+        cluster, put = with_own_client_ca(env, directory, root, voters=1)
+        put(issuing)
+        cluster.operator.covey("certs", "renew", "--yes")
+    else:
+        cluster = with_external_certificates(env, directory, root, voters=1)[0]
+        issuing.issue(f"{cluster.n1.root}{directory}/pki/server", "/CN=n1", [f"IP:{cluster.n1.address}"], days=365)
     until(lambda: any("rotate CN=issuing" in one["cause"] for one in findings(cluster, "ca.expiry")), "the expiry is not reported")
 
 

@@ -2,6 +2,7 @@
 
 import Advice
 import Crypto
+import IO
 import Inventory
 import Linux
 import Rules
@@ -11,16 +12,23 @@ enum CAExpiryCheck: HostHealthCheck {
 
     static func evaluate(_ member: HealthCheckContext, _ machine: Machine) throws(SystemError) -> HealthFinding? {
         guard let inventory = member.inventory else { return nil }
-        let bundles = CARole.inUse(inventory).map { role -> (String, String, Inventory.CASettings?) in
-            (role.rawValue, machine.paths.tls + "/" + role.bundle, role.settings(inventory))
+        let bundles = CARole.inUse(inventory).map { role -> (String, String, Inventory.CASettings?, [CertificateKind]) in
+            let external = CertificateKind.allCases.filter { $0.ca == role && role.settings(inventory).externalDirectory != nil }
+            return (role.rawValue, machine.paths.tls + "/" + role.bundle, role.settings(inventory), external)
         }
-        for (role, path, settings) in bundles + [("agent", machine.paths.ca, nil)] {
+        for (role, path, settings, external) in bundles + [("agent", machine.paths.ca, nil, [])] {
             // A bundle that cannot be read is reported with the certificates.
             let bundle = bestEffort { try machine.parsedFiles.certificates(path) } ?? []
             let isOwn = settings?.files != nil
             // The user's bundle begins with the CA that issues. In others, the new CA counts during a rotation.
             guard let issuer = isOwn ? bundle.first : bundle.max(by: { $0.notAfter < $1.notAfter }) else { continue }
-            let ca = firstToExpire(above: issuer, in: bundle)
+            var ca = firstToExpire(above: issuer, in: bundle)
+            // An external certificate may outlast a CA that only its own file has.
+            for kind in external {
+                let chain = bestEffort { try machine.parsedFiles.certificates("\(machine.paths.tls)/\(kind.rawValue).crt") } ?? []
+                guard let leaf = chain.first, case let first = firstToExpire(above: leaf, in: chain + bundle) else { continue }
+                if first.notAfter < min(leaf.notAfter, ca.notAfter) { ca = first }
+            }
             let lifetime = min((settings?.lifetime ?? .max) / 1_000_000_000, ca.notAfter - ca.notBefore)
             guard ca.notAfter - machine.now < min(noticeSecondsMax, lifetime / 4) else { continue }
             let isManaged = !isOwn && settings?.externalDirectory == nil
@@ -30,7 +38,7 @@ enum CAExpiryCheck: HostHealthCheck {
         return nil
     }
 
-    /// Of this CA and those that certify it.
+    /// Of this certificate and the CAs that certify it.
     private static func firstToExpire(above ca: Certificate, in bundle: [Certificate]) -> Certificate {
         let others = bundle.filter { $0.subject != ca.subject }
         guard let parent = others.filter({ $0.subject == ca.issuer }).max(by: { $0.notAfter < $1.notAfter }) else { return ca }
