@@ -540,8 +540,8 @@ package struct Applications {
                 !hasSeen(successor.serial), let old = own.last(where: { $0.notAfter < successor.notAfter }),
                 now - old.notAfter < 30 * Self.day, let state = expiry(old.notBefore, old.notAfter)
             else { return nil }
-            let text = "the certificate of \(holder(of: old)) \(state), and no member has seen its successor. Copy that to the application"
-            return Symptom(.applicationExpiry, .degraded, text)
+            let text = "the certificate of \(holder(of: old)) \(state), and no member has seen its successor since the member started"
+            return Symptom(.applicationExpiry, .degraded, "\(text). Copy that to the application, and let it connect")
         }
     }
 
