@@ -1638,6 +1638,7 @@ def test_files_that_are_issued_while_a_rotation_waits_lack_the_old_client_ca(env
     assert cluster.n1.accepts("client", old)
     operator.covey("certs", "rotate-ca", "client", "--quiet-period", "0s", "--waive=shop", "--yes")
     carol.expect_keys()
+    assert "--waive=shop" in operator.covey("op", "audit")
 
 
 def test_a_kit_outlasts_routine_rotations(env, directory):

@@ -308,8 +308,8 @@ package final class RecordAcceptor {
         guard record.ballot.nonce != previous?.ballot.nonce || operation.id != previous?.openOperation?.id else {
             return AuditEntry(step: "record", phase: .done, result: number, operation: operation)
         }
-        let words =
-            [operation.kind] + (operation.maintenance?.arguments ?? []) + operation.overrides.words
+        let waivers = (operation.options?.rotation?.waived ?? []).map { "--waive=\($0)" }
+        let words = [operation.kind] + (operation.maintenance?.arguments ?? []) + operation.overrides.words + waivers
         let losses = operation.losses.isEmpty ? "" : ", confirmed: \(operation.losses.joined(separator: ", "))"
         return AuditEntry(step: "lock", phase: .done, result: "\(words.joined(separator: " "))\(losses), \(number)", operation: operation)
     }
