@@ -224,7 +224,8 @@ package struct Applications {
             guard let successor = target.applications.first(where: { $0.name == application.name }) else {
                 let text = "the inventory no longer has it, so its credentials are revoked and its users deleted"
                 let isOpen = !view.members.values.contains(where: \.isAuthenticationEnabled)
-                let limit = ". Authentication is off, so it KEEPS its access if it needs no certificate, or has one that is not from Covey"
+                let state = view.members.values.contains(where: \.isHealthy) ? "Authentication is off, so" : "If authentication is off,"
+                let limit = ". \(state) it KEEPS its access if it needs no certificate, or has one that is not from Covey"
                 found.append((application.name, text + (isOpen ? limit : "")))
                 continue
             }
