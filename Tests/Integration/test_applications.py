@@ -1162,6 +1162,7 @@ def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory
 def test_a_restore_of_a_prefix_leaves_patronis_keys_alone(env, directory):
     operator = Deployment(env, directory, voters=1, applications="{bank: {kind: patroni, write: [/bank/]}}").bootstrap().operator
     operator.ctl("put", "/bank/status", "old")
+    operator.ctl("put", "/db/initialize", "1799150174000000000")
     for key, value in (("/db/shop/initialize", "7321654987321654987"), ("/db/shop/config", "old"), ("/db/notes", "old")):
         operator.ctl("put", key, value)
     operator.ctl("snapshot", "save", "old.db")

@@ -45,7 +45,7 @@ package struct KeyRestore: Sendable {
             candidates += present.map { KeyValue(key: $0.key, value: $0.value, hadLease: $0.lease != 0) }
         }
         return candidates.filter {
-            $0.key.suffix(name.count) == name[...] && $0.value.count >= 10 && UInt64(String(decoding: $0.value, as: UTF8.self)) != nil
+            $0.key.suffix(name.count) == name[...] && UInt64(String(decoding: $0.value, as: UTF8.self)) ?? 0 >= Self.systemIdentifierMin
         }
         .map { Array($0.key.dropLast(name.count - 1)) }
     }
@@ -71,4 +71,6 @@ package struct KeyRestore: Sendable {
     }
 
     private static let attempts = 5
+    /// The upper half of PostgreSQL's system identifier is the time of its creation, here in 2001. No timestamp is that large.
+    private static let systemIdentifierMin: UInt64 = 1_000_000_000 << 32
 }
