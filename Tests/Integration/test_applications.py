@@ -1159,6 +1159,26 @@ def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory
     operator.wait_until_healthy(["n1"])
 
 
+@long
+@pytest.mark.parametrize("kind", ENGINES)
+def test_the_last_application_stays_removed_although_the_users_take_long_to_read(env, directory, kind):
+    cluster = Deployment(
+        env, directory, voters=1, server=server_setting(env, kind), auth=AUTHENTICATION, applications="{app: {write: [/app/]}}").bootstrap()
+    operator, app = cluster.operator, SelfMade(cluster, "app")
+    root = Client(cluster.binary, operator.directory)
+    root.settings = operator.client_variables()
+    with root.channel() as channel, ThreadPoolExecutor(16) as pool:
+        add = "/etcdserverpb.Auth/UserAdd"
+        list(pool.map(lambda number: call(env, channel, add, name=f"u{number}", options={"no_password": True}), range(5000)))
+    assert app.works("/app/a")
+    operator.ctl("snapshot", "save", "old.db")
+    operator.configure(applications=None)
+    for command in (["apply"], ["restore", "old.db"]):
+        operator.ctl("user", "add", command[0], "--no-password")
+        operator.covey(*command, "--yes")
+        assert not app.works("/app/a")
+
+
 def test_a_restore_of_a_prefix_leaves_patronis_keys_alone(env, directory):
     operator = Deployment(env, directory, voters=1, applications="{bank: {kind: patroni, write: [/bank/]}}").bootstrap().operator
     operator.ctl("put", "/bank/status", "old")

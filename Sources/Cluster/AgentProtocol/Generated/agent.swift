@@ -1766,6 +1766,7 @@ package enum AgentPB {
         package var rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0)
         package var clients: AgentPB.SeenClients? = nil
         package var access: AgentPB.Access? = nil
+        package var isAccessPending: Bool = false
 
         package init() {}
         package init(
@@ -1775,7 +1776,7 @@ package enum AgentPB {
             errors: [String] = [], readTime: UInt64 = 0, members: [AgentPB.ListedMember] = [], knowsPeers: Bool = false,
             peers: [UInt64] = [], knowsAlarms: Bool = false, alarms: [String] = [], isAuthenticationEnabled: Bool = false,
             rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0), clients: AgentPB.SeenClients? = nil,
-            access: AgentPB.Access? = nil
+            access: AgentPB.Access? = nil, isAccessPending: Bool = false
         ) {
             self.state = state
             self.reason = reason
@@ -1801,6 +1802,7 @@ package enum AgentPB {
             self.rejection = rejection
             self.clients = clients
             self.access = access
+            self.isAccessPending = isAccessPending
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1830,12 +1832,14 @@ package enum AgentPB {
                 case 22: try reader.read(&rejection)
                 case 23: try reader.read(&clients)
                 case 24: try reader.read(&access)
+                case 26: try reader.read(&isAccessPending)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(26, isAccessPending)
             writer.field(24, access)
             writer.field(23, clients)
             writer.field(22, rejection)
@@ -1889,6 +1893,7 @@ package enum AgentPB {
                 FieldDescriptor(22, "rejection", .enumeration(AgentPB.MemberReport.Rejection.descriptor)),
                 FieldDescriptor(23, "clients", .message({ AgentPB.SeenClients.descriptor }), .explicit),
                 FieldDescriptor(24, "access", .message({ AgentPB.Access.descriptor }), .explicit),
+                FieldDescriptor(26, "is_access_pending", .bool),
             ])
     }
 

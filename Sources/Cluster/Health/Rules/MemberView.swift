@@ -63,6 +63,7 @@ package struct MemberView: Sendable, Equatable {
     package var isAuthenticationEnabled = false
     package var clients: AgentPB.SeenClients?
     package var access: AgentPB.Access?
+    package var isAccessPending = false
 
     /// The lag, in entries, above which a member counts as behind. It exceeds the skew between two status responses, and is small enough to
     /// catch up immediately.
@@ -92,6 +93,7 @@ package struct MemberView: Sendable, Equatable {
         isAuthenticationEnabled = report.isAuthenticationEnabled
         clients = report.clients?.sanitized
         access = report.access
+        isAccessPending = report.isAccessPending
     }
 
     package var runsEtcd34: Bool { facts?.version.hasPrefix("3.4.") == true }

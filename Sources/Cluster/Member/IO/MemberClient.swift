@@ -51,6 +51,8 @@ package final class MemberClient: Sendable {
     /// Reading the users goes through the Raft log, so it is repeated only when they have changed.
     /// The access is nil while it is being read.
     private let knownAccess = Mutex<(version: String, access: AgentPB.Access?)?>(nil)
+    /// The version of the users and roles at which the member has refused to list them.
+    private let deniedAccess = Mutex<String?>(nil)
 
     /// Only the agent that `isOwn` reports the member's clients and users.
     package init(
@@ -155,7 +157,10 @@ package final class MemberClient: Sendable {
             if !lines("covey_auth_enabled ").isEmpty, !credentials.isPlaintext, let page = try? await fetch("/covey/clients", seconds: 1) {
                 report.clients = (try? JSONValue(parsing: page)).flatMap { ClientCertificateUsage($0) }?.summary
             }
-            report.access = await access(at: lines("etcd_debugging_auth_revision ").first.map { "\(report.clusterId) \($0)" })
+            let version = lines("etcd_debugging_auth_revision ").first.map { "\(report.clusterId) \($0)" }
+            report.access = await access(at: version)
+            let isUnreadable = metrics != nil && (version == nil || deniedAccess.withLock { $0 == version })
+            report.isAccessPending = report.access == nil && !isUnreadable
         }
         let members = await list?.members ?? []
         report.members = members.map {
@@ -181,7 +186,10 @@ package final class MemberClient: Sendable {
             // On a slow cluster this outlasts the probe, and a later one reports the result.
             Task {
                 // After a failure, the next probe starts again.
-                let access = try? await StoreAccess(channel: channel, deadline: .after(.seconds(60))).read()
+                var access: AgentPB.Access?
+                do throws(Failure) { access = try await StoreAccess(channel: channel, deadline: .after(.seconds(60))).read() } catch {
+                    if case .status(let status) = error, status.code == .permissionDenied { deniedAccess.withLock { $0 = version } }
+                }
                 knownAccess.withLock { if $0?.version == version { $0 = access.map { (version, $0) } } }
             }
         }

@@ -60,7 +60,11 @@ package struct ApplicationSteps: Sendable {
         let wanted = AgentPB.Access(of: operation.record, under: operation.inventory)
         try await MembershipChanger(operation).converge("configure-applications", "the applications' users are not in place") { view, _ in
             guard let access = Applications(view, now: operation.runtime.now)?.access else {
-                return wanted.roles.isEmpty ? .done : .wait("no member reports them")
+                // An agent that can never read users has never created any. Restored data may have some that no inventory lists.
+                let isListed = !wanted.roles.isEmpty || !operation.record.inventory.inventory.applications.isEmpty
+                let reporting = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
+                let isPending = reporting.isEmpty || reporting.contains(where: \.isAccessPending)
+                return isListed || isPending ? .wait("no member reports them") : .done
             }
             return access.changes(to: wanted).isEmpty ? .done : .call(.configureApplications)
         }
