@@ -3,11 +3,15 @@
 import AgentProtocol
 import Crypto
 import Linux
+import Operations
 import Primitives
 import Protobuf
 import Rules
 
 struct StoreAccess {
+    /// Each call goes through the Raft log, where concurrent ones share a sync.
+    private static let concurrentCallsMax = 32
+
     let channel: GRPCChannel
     let deadline: ContinuousClock.Instant
 
@@ -26,11 +30,20 @@ struct StoreAccess {
             let grants = permissions.map { AgentPB.AccessGrant(key: $0.key, rangeEnd: $0.rangeEnd, kind: $0.permType.rawValue) }
             access.roles.append(.init(name: text(name), grants: grants))
         }
-        for name in try await call(RPC.Auth.userList, AuthUserListRequest(), AuthUserListResponse.self).users {
-            let roles = try await call(RPC.Auth.userGet, AuthUserGetRequest(name: name), AuthUserGetResponse.self).roles
-            access.users.append(.init(name: text(name), roles: roles.map(text)))
+        let names = try await call(RPC.Auth.userList, AuthUserListRequest(), AuthUserListResponse.self).users
+        for start in stride(from: 0, to: names.count, by: Self.concurrentCallsMax) {
+            let batch = names[start...].prefix(Self.concurrentCallsMax)
+            for (name, result) in zip(batch, await batch.concurrentMap { await roles(of: $0) }) {
+                access.users.append(.init(name: text(name), roles: try result.get().map(text)))
+            }
         }
         return access
+    }
+
+    private func roles(of user: ByteString) async -> Result<[ByteString], GRPCChannel.Failure> {
+        do { return .success(try await call(RPC.Auth.userGet, AuthUserGetRequest(name: user), AuthUserGetResponse.self).roles) } catch {
+            return .failure(error)
+        }
     }
 
     func change(to wanted: AgentPB.Access) async throws(GRPCChannel.Failure) {
