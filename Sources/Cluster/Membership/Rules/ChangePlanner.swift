@@ -102,6 +102,9 @@ package struct ChangePlanner {
             let reason = applications.access == nil ? "are not reported" : "were changed by hand"
             return plan.notes.append("the applications' users and roles \(reason), so they are left to an operator")
         }
+        if !isNeeded, !inventory.applications.isEmpty, applications.access == nil, view.members.values.contains(where: \.isAccessPending) {
+            plan.notes.append("the applications' users and roles were NOT CHECKED, because no member has reported them yet")
+        }
         if isNeeded {
             if inventory.applications.contains(where: \.kind.usesPassword), view.members.values.contains(where: \.runsEtcd34) {
                 throw Refusal(
