@@ -1188,6 +1188,7 @@ def test_a_restore_of_a_prefix_leaves_patronis_keys_alone(env, directory):
     operator.ctl("snapshot", "save", "old.db")
     for key in ("/db/shop/config", "/db/notes", "/bank/status"):
         operator.ctl("put", key, "new")
+    assert "only once" in operator.covey("restore", "old.db", "--key=/db/notes", "--key=/bank/status", code=2)
     assert "left out: /db/shop/" in operator.covey("restore", "old.db", "--prefix=/db/", "--overwrite")
     assert "new" in operator.ctl("get", "/db/shop/config").stdout and "old" in operator.ctl("get", "/db/notes").stdout
     for key, scope in (("/bank/status", "/bank/"), ("/db/shop/config", "/db/shop/")):

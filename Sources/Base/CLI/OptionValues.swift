@@ -8,6 +8,8 @@ package struct OptionValues: Sendable {
     package private(set) var options: [Option]
     private var values: [String: OptionValue] = [:]
     private var sources: [String: Source] = [:]
+    /// The options of which a value has replaced an earlier one from the same source.
+    package private(set) var replaced: Set<String> = []
 
     package init(_ options: [Option]) { self.options = options }
 
@@ -22,6 +24,7 @@ package struct OptionValues: Sendable {
         if case .list(let more) = value, case .list(let earlier)? = values[option.name], sources[option.name] == source {
             values[option.name] = .list(earlier + more)
         } else {
+            if sources[option.name] == source { replaced.insert(option.name) }
             values[option.name] = value
         }
         sources[option.name] = source

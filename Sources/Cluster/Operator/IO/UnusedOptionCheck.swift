@@ -34,6 +34,9 @@ package struct UnusedOptionCheck: Sendable {
     /// Rules for all commands.
     static func commonViolation(_ command: ParsedCommand) -> String? {
         let values = command.values
+        if let option = ["key", "prefix"].first(where: values.replaced.contains) {
+            return "--\(option) can be given only once. Run the command once for each"
+        }
         if values.option("override") != nil, values.isSet("reason"), !values.isSet("override") {
             return "--reason has no effect without --override"
         }
