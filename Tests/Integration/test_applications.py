@@ -1012,7 +1012,11 @@ def test_the_expiry_of_an_issuing_ca_is_announced_although_its_root_lasts(env, d
         cluster.operator.covey("certs", "renew", "--yes")
     else:
         cluster = with_external_certificates(env, directory, root, voters=1)[0]
-        issuing.issue(f"{cluster.n1.root}{directory}/pki/server", "/CN=n1", [f"IP:{cluster.n1.address}"], days=365)
+        given, renewed = f"{cluster.n1.root}{directory}/pki", f"{directory}/renewed.crt"
+        openssl("req", "-x509", "-key", issuing.key, "-days", "760", "-subj", "/CN=issuing", "-out", renewed,
+                "-CA", root.certificate, "-CAkey", root.key)
+        pathlib.Path(given, "client-ca.crt").write_text(root.certificate.read_text() + pathlib.Path(renewed).read_text())
+        issuing.issue(f"{given}/server", "/CN=n1", [f"IP:{cluster.n1.address}"], days=365)
     until(lambda: any("rotate CN=issuing" in one["cause"] for one in findings(cluster, "ca.expiry")), "the expiry is not reported")
 
 

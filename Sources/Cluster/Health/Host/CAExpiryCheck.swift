@@ -26,8 +26,10 @@ enum CAExpiryCheck: HostHealthCheck {
             // An external certificate may outlast a CA that only its own file has.
             for kind in external {
                 let chain = bestEffort { try machine.parsedFiles.certificates("\(machine.paths.tls)/\(kind.rawValue).crt") } ?? []
-                guard let leaf = chain.first, case let first = firstToExpire(above: leaf, in: chain + bundle) else { continue }
-                if first.notAfter < min(leaf.notAfter, ca.notAfter) { ca = first }
+                guard let leaf = chain.first else { continue }
+                // A client that has only the root does not know of a successor in the bundle.
+                for first in [chain, chain + bundle].map({ firstToExpire(above: leaf, in: $0) })
+                where first.notAfter < min(leaf.notAfter, ca.notAfter) { ca = first }
             }
             let lifetime = min((settings?.lifetime ?? .max) / 1_000_000_000, ca.notAfter - ca.notBefore)
             guard ca.notAfter - machine.now < min(noticeSecondsMax, lifetime / 4) else { continue }
