@@ -42,10 +42,10 @@ class Client(Machine):
     def files(self):
         return [pathlib.Path(self.settings["ETCDCTL_" + name]) for name in ("CACERT", "KEY", "CERT")]
 
-    def channel(self, endpoint=None):
+    def channel(self, endpoint=None, options=()):
         """It never reads the files again."""
         tls = grpc.ssl_channel_credentials(*(path.read_bytes() for path in self.files()))
-        options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+        options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1), *options]
         return grpc.secure_channel(endpoint or self.settings["ETCDCTL_ENDPOINTS"].split(",")[0].removeprefix("https://"), tls, options)
 
     def post(self, path, body, **headers):
@@ -1161,6 +1161,42 @@ def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory
     operator.covey("apply")
     assert app.works("/app/a")
     operator.wait_until_healthy(["n1"])
+
+
+@long
+@pytest.mark.parametrize("was_enabled", [True, False])
+def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(env, directory, was_enabled):
+    cluster = Deployment(
+        env, directory, voters=1, server=server_setting(env, "etcd35"), auth=AUTHENTICATION if was_enabled else None,
+        applications="{gone: {write: [/gone/]}}").bootstrap()
+    operator, gone, is_restored = cluster.operator, SelfMade(cluster, "gone"), threading.Event()
+    operator.ctl("snapshot", "save", "old.db")
+    operator.configure(applications=None, auth=AUTHENTICATION)
+    operator.covey("apply", "--yes", "--soak=0s")
+
+    def spy():
+        """Returns whether it has received an event."""
+        request, response = env.methods["/etcdserverpb.Watch/Watch"]
+        create = request(create_request={"key": b"/gone/secret"}).SerializeToString()
+        while not is_restored.wait(0.02):
+            responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter([create]), timeout=300)
+            with contextlib.suppress(grpc.RpcError):
+                for one in map(response.FromString, responses):
+                    if one.events:
+                        return True
+                    if one.canceled:
+                        responses.cancel()
+        return False
+
+    channel = gone.channel(options=[(f"grpc.{name}_reconnect_backoff_ms", 100) for name in ("initial", "max")])
+    with channel, ThreadPoolExecutor(1) as pool:
+        has_seen = pool.submit(spy)
+        try:
+            plan = operator.covey("restore", "old.db", "--yes")
+        finally:
+            is_restored.set()
+        operator.ctl("put", "/gone/secret", "1")
+        assert not has_seen.result() and "FOR SOME SECONDS" in plan
 
 
 @long

@@ -18,8 +18,7 @@ package struct BootstrapAllowlistFile {
 
     /// The file with the admitted clients, for a server that creates a cluster; nil: all are admitted.
     func file(_ inventory: Inventory) -> String? {
-        inventory.engine.binary == nil && inventory.clientCA.externalDirectory == nil && !inventory.clientCA.isNone
-            ? machine.paths.admission : nil
+        inventory.admitsClientsEarly ? nil : machine.paths.admission
     }
 
     /// Called before the server's configuration names the file.

@@ -8,6 +8,7 @@ import Rules
 package struct ApplicationSteps: Sendable {
     /// A connector finds a new member within two.
     private static let connectorSeconds = 20
+    private static let accessCheckpoint = "change-access"
 
     private let operation: OpenOperation
     private var isOperator: Bool { operation.environment.signatures.principal.isOperator }
@@ -40,10 +41,24 @@ package struct ApplicationSteps: Sendable {
         }
     }
 
-    /// The store's users are as old as its data, and its members have no clients yet.
+    /// The store's users are as old as its data.
     func configureRestoredData() async throws(OperationError) {
-        _ = try await revokeFormerCredentials()
+        if try await revokeFormerCredentials() { try await noteChangeOfAccess() }
         try await updateAccess()
+    }
+
+    /// Precedes each change that can end a client's access to restored data.
+    func noteChangeOfAccess() async throws(OperationError) {
+        guard operation.inventory.engine != .covey, operation.record.operation?.isRecovery == true else { return }
+        try await operation.pass(Self.accessCheckpoint)
+    }
+
+    /// etcd admits clients while it still has the restored users, and never checks their connections and watches again.
+    func endConnectionsToRestoredData(on host: String) async throws(OperationError) {
+        guard operation.hasPassed(Self.accessCheckpoint), !operation.hasPassed("restart \(host)") else { return }
+        try await MemberRestarter(operation).restart(host, activating: nil)
+        try await operation.pass("restart \(host)")
+        operation.console.log(host, "was restarted, to end the watches that only the restored users and roles had allowed")
     }
 
     private func revokeFormerCredentials() async throws(OperationError) -> Bool {
@@ -66,7 +81,9 @@ package struct ApplicationSteps: Sendable {
                 let isPending = reporting.isEmpty || reporting.contains(where: \.isAccessPending)
                 return isListed || isPending ? .wait("no member reports them") : .done
             }
-            return access.changes(to: wanted).isEmpty ? .done : .call(.configureApplications)
+            if access.changes(to: wanted).isEmpty { return .done }
+            try await noteChangeOfAccess()
+            return .call(.configureApplications)
         }
     }
 

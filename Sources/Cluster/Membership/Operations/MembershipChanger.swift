@@ -279,7 +279,9 @@ package struct MembershipChanger: Sendable {
 
     package func enableAuthentication() async throws(OperationError) {
         try await converge("enable-authentication", "authentication is not enabled") { view, _ in
-            view.members.values.allSatisfy { !$0.isHealthy || $0.isAuthenticationEnabled } ? .done : .call(.enableAuthentication)
+            if view.members.values.allSatisfy({ !$0.isHealthy || $0.isAuthenticationEnabled }) { return .done }
+            try await ApplicationSteps(operation).noteChangeOfAccess()
+            return .call(.enableAuthentication)
         }
     }
 

@@ -183,3 +183,8 @@ extension Ledger {
 extension Inventory.Engine {
     package var name: String { binary == nil ? "covey" : "etcd" }
 }
+
+extension Inventory {
+    /// Whether the members cannot be closed to clients during a bootstrap or a recovery.
+    package var admitsClientsEarly: Bool { engine.binary != nil || clientCA.externalDirectory != nil || clientCA.isNone }
+}

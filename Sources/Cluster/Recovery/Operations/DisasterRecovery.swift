@@ -267,7 +267,9 @@ package struct DisasterRecovery: EmergencyProcedure {
                 // Also if it is in place, because a crash may have interrupted the activation between the data and its separate WAL.
                 try await operation.step("activate-staged-data", on: spec.host, RPC.Agent.activateStagedData, request)
             },
-            Phase("start", "\(spec.host) is running, still closed to clients") { try await startFirstMember(operation) },
+            Phase("start", "\(spec.host) is running" + (operation.inventory.admitsClientsEarly ? "" : ", still closed to clients")) {
+                try await startFirstMember(operation)
+            },
             .unlisted { try await ApplicationSteps(operation).configureRestoredData() },
         ]
         if operation.inventory.enablesAuthentication {
@@ -275,6 +277,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             phases.append(Phase("authentication", "enabled") { try await MembershipChanger(operation).enableAuthentication() })
         }
         phases += [
+            .unlisted { try await ApplicationSteps(operation).endConnectionsToRestoredData(on: spec.host) },
             Phase("members", "reachable members have rejoined") { try await addOthers(operation) },
             Phase("open", "open to clients") {
                 try await hosts.publish()

@@ -175,7 +175,7 @@ package struct MemberRestarter: Sendable {
     }
 
     /// `release`: nil keeps the selected release, and `.some(nil)` selects the host's own etcd binary.
-    private func restart(_ name: String, activating release: String??) async throws(OperationError) {
+    func restart(_ name: String, activating release: String??) async throws(OperationError) {
         try await prepareToStop(name)
         let before = await operation.unit(of: name)?.mainProcess ?? 0
         if let release {
