@@ -1163,6 +1163,19 @@ def test_a_restore_names_the_applications_whose_users_it_may_lose(env, directory
     operator.wait_until_healthy(["n1"])
 
 
+@pytest.mark.parametrize("kind", ENGINES)
+def test_a_restore_that_drops_an_application_revokes_all_its_certificates(env, directory, kind):
+    cluster = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap()
+    operator, early = cluster.operator, Copied(cluster, "early")
+    operator.configure(applications="{early: {write: [/a/]}, late: {write: [/a/]}}")
+    operator.covey("apply")
+    late, other = Copied(cluster, "late"), Copied(cluster, "other")
+    operator.ctl("snapshot", "save", "old.db")
+    operator.configure(applications=None)
+    assert "CUTS OFF early" in operator.covey("restore", "old.db", "--yes")
+    assert other.works("/a/1") and not early.works("/a/1") and not late.works("/a/1")
+
+
 @long
 @pytest.mark.parametrize("was_enabled", [True, False])
 def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(env, directory, was_enabled):

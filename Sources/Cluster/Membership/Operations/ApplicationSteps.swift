@@ -41,12 +41,6 @@ package struct ApplicationSteps: Sendable {
         }
     }
 
-    /// The store's users are as old as its data.
-    func configureRestoredData() async throws(OperationError) {
-        if try await revokeFormerCredentials() { try await noteChangeOfAccess() }
-        try await updateAccess()
-    }
-
     /// Precedes each change that can end a client's access to restored data.
     func noteChangeOfAccess() async throws(OperationError) {
         guard operation.inventory.engine != .covey, operation.record.operation?.isRecovery == true else { return }

@@ -270,7 +270,8 @@ package struct DisasterRecovery: EmergencyProcedure {
             Phase("start", "\(spec.host) is running" + (operation.inventory.admitsClientsEarly ? "" : ", still closed to clients")) {
                 try await startFirstMember(operation)
             },
-            .unlisted { try await ApplicationSteps(operation).configureRestoredData() },
+            // The store's users are as old as its data.
+            .unlisted { try await ApplicationSteps(operation).updateAccess() },
         ]
         if operation.inventory.enablesAuthentication {
             // The data may date from before it was enabled.
@@ -348,7 +349,8 @@ package struct DisasterRecovery: EmergencyProcedure {
         let ended = view.forks + (spec.ended.isEmpty ? [] : [AgentPB.Timeline(token: spec.ended)])
         let (stray, now) = (try strayCertificates(operation, view), operation.runtime.now)
         try await operation.commit { [membership] record in
-            record.revoke(stray, now: now)
+            // Afterwards, nothing shows which applications the former inventory has listed.
+            record.revoke(stray + AgentPB.IssuedCertificate.ended(in: record, by: record.target.inventory), now: now)
             for timeline in (record.membership.map { [$0.timeline] } ?? []) + ended
             where record.allows(.endTimeline(token: timeline.token)) {
                 record.end(timeline)
