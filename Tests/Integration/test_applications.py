@@ -1177,8 +1177,8 @@ def test_a_restore_that_drops_an_application_revokes_all_its_certificates(env, d
 
 
 @long
-@pytest.mark.parametrize("was_enabled", [True, False])
-def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(env, directory, was_enabled):
+@pytest.mark.parametrize("was_enabled, is_aborted", [(True, False), (False, False), (True, True)])
+def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(env, directory, was_enabled, is_aborted):
     cluster = Deployment(
         env, directory, voters=1, server=server_setting(env, "etcd35"), auth=AUTHENTICATION if was_enabled else None,
         applications="{gone: {write: [/gone/]}}").bootstrap()
@@ -1205,11 +1205,18 @@ def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(en
     with channel, ThreadPoolExecutor(1) as pool:
         has_seen = pool.submit(spy)
         try:
-            plan = operator.covey("restore", "old.db", "--yes")
+            restore = operator.start("restore", "old.db", "--yes")
+            if is_aborted:
+                restore.wait_for("n1 is running")
+                restore.send(signal.SIGINT)
+            assert restore.popen.wait() in ((0, 4) if is_aborted else (0,)), restore.output
+            if restore.popen.returncode == 4:
+                operator.covey("op", "abort")
+                operator.covey("apply", "--yes", "--soak=0s")
         finally:
             is_restored.set()
         operator.ctl("put", "/gone/secret", "1")
-        assert not has_seen.result() and "FOR SOME SECONDS" in plan
+        assert not has_seen.result() and "FOR SOME SECONDS" in restore.output
 
 
 @long

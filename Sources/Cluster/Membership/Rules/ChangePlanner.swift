@@ -118,7 +118,8 @@ package struct ChangePlanner {
         }
         guard desired.mayRevoke, inventory.engine != .covey else { return }
         // etcd also keeps a watch whose permission has ended.
-        let endsAccess = endsCredentials || !manual.isEmpty || applications.losesPrefixes(under: inventory)
+        // A recovery that was aborted may have corrected the restored users, but not restarted its member.
+        let endsAccess = endsCredentials || !manual.isEmpty || applications.losesPrefixes(under: inventory) || view.ledger?.isClosed == true
         let names = inventory.voters.filter { host in
             let isOverdue = !host.isMonitoredOnly && view.agents[host.name]?.predatesRevocation == true
             return view.members[host.name]?.isReachable == true && (endsAccess || isOverdue)
