@@ -142,11 +142,12 @@ extension ClusterReport {
         if record.openOperation == nil, record.membership == nil {
             worsen(.noRecord, .unknown, "the cluster record has no members", inventory.hasAdoptedUnits ? .adopt : .apply)
         }
+        let admission = record.inventory.inventory.admitsClientsEarly ? "may have outdated users and roles" : "is closed to clients"
         if record.openOperation != nil, record.activeMembership?.isClosed == true {
-            worsen(.closed, .atRisk, "the cluster is closed to clients until the operation has ended")
+            worsen(.closed, .atRisk, "the cluster \(admission) until the operation has ended")
         } else if record.openOperation == nil, record.membership?.isClosed == true {
             let isPlaced = record.membership?.voters.contains { view.dataOwner(on: $0.name) == .currentMember } == true
-            worsen(.closed, .atRisk, "the cluster is closed to clients, because a recovery was not completed", isPlaced ? .apply : .recover)
+            worsen(.closed, .atRisk, "the cluster \(admission), because a recovery was not completed", isPlaced ? .apply : .recover)
         }
         if record.openOperation == nil, case let others = view.membersOfOtherEngine(than: record.inventory.inventory), !others.isEmpty {
             let (wanted, other) = (record.inventory.inventory.engine.name, view.agents[others[0]]?.engine ?? "")
