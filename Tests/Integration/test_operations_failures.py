@@ -279,7 +279,7 @@ def test_cluster_is_recovered_after_all_hosts_have_moved(env, directory):
 def test_full_store_is_recovered_and_gets_a_larger_quota(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     operator = cluster.operator
-    script = "head -c 1000000 /dev/zero | tr '\\0' x > value; while covey ctl put full < value; do :; done"
+    script = "head -c 1000000 /dev/zero | tr '\\0' x > value; while covey ctl --command-timeout=60s put full < value; do :; done"
     operator.run("sh", "-c", script, variables=operator.client_variables())
     until(lambda: "[alarm.nospace]" in operator.covey("status", code=(0, 11, 12)), "the alarm is not reported")
     cluster.n2.lose_data()
