@@ -1177,7 +1177,7 @@ def test_a_restore_that_drops_an_application_revokes_all_its_certificates(env, d
 
 
 @long
-@pytest.mark.parametrize("was_enabled, is_aborted", [(True, False), (False, False), (True, True)])
+@pytest.mark.parametrize("was_enabled, is_aborted", [(True, False), (False, False), (True, True), (False, True)])
 def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(env, directory, was_enabled, is_aborted):
     cluster = Deployment(
         env, directory, voters=1, server=server_setting(env, "etcd35"), auth=AUTHENTICATION if was_enabled else None,
@@ -1205,12 +1205,16 @@ def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(en
     with channel, ThreadPoolExecutor(1) as pool:
         has_seen = pool.submit(spy)
         try:
-            restore = operator.start("restore", "old.db", "--yes")
+            # A signal can arrive too late to interrupt the restore.
+            for _ in range(5):
+                restore = operator.start("restore", "old.db", "--yes")
+                if is_aborted:
+                    restore.wait_for("n1 is running")
+                    restore.send(signal.SIGINT)
+                if restore.popen.wait() != 0 or not is_aborted:
+                    break
+            assert restore.popen.returncode == (4 if is_aborted else 0), restore.output
             if is_aborted:
-                restore.wait_for("n1 is running")
-                restore.send(signal.SIGINT)
-            assert restore.popen.wait() in ((0, 4) if is_aborted else (0,)), restore.output
-            if restore.popen.returncode == 4:
                 operator.covey("op", "abort")
                 operator.covey("apply", "--yes", "--soak=0s")
         finally:

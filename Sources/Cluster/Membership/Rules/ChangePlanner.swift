@@ -92,15 +92,17 @@ package struct ChangePlanner {
         plan.notes += applications.notes(under: inventory)
     }
 
-    private mutating func planApplications() throws(Refusal) {
-        guard let record = view.record?.content, let applications = Applications(view, now: desired.now) else { return }
+    /// Returns whether a client loses access.
+    private mutating func planApplications() throws(Refusal) -> Bool {
+        guard let record = view.record?.content, let applications = Applications(view, now: desired.now) else { return false }
         let endsCredentials = !AgentPB.IssuedCertificate.ended(in: record, by: inventory).isEmpty
         let isNeeded = desired.certifiesConnectors || endsCredentials || applications.needsAccessChanges(for: inventory)
         let manual = isNeeded ? AgentPB.Access.manualLosses(of: applications.access, in: record, under: inventory) : []
         // Only an operator can confirm these, and a dead member must not wait for that.
         guard desired.mayRevoke || manual.isEmpty else {
             let reason = applications.access == nil ? "are not reported" : "were changed by hand"
-            return plan.notes.append("the applications' users and roles \(reason), so they are left to an operator")
+            plan.notes.append("the applications' users and roles \(reason), so they are left to an operator")
+            return false
         }
         if !isNeeded, !inventory.applications.isEmpty, applications.access == nil, view.members.values.contains(where: \.isAccessPending) {
             plan.notes.append("the applications' users and roles were NOT CHECKED, because no member has reported them yet")
@@ -116,10 +118,13 @@ package struct ChangePlanner {
                 "if \($0.name) has run since its certificate was revoked, RESTART it afterwards: most clients keep that certificate"
             }
         }
-        guard desired.mayRevoke, inventory.engine != .covey else { return }
-        // etcd also keeps a watch whose permission has ended.
         // A recovery that was aborted may have corrected the restored users, but not restarted its member.
-        let endsAccess = endsCredentials || !manual.isEmpty || applications.losesPrefixes(under: inventory) || view.ledger?.isClosed == true
+        return endsCredentials || !manual.isEmpty || applications.losesPrefixes(under: inventory) || view.ledger?.isClosed == true
+    }
+
+    /// etcd keeps a connection whose certificate is revoked, and a watch whose permission has ended.
+    private mutating func planEndOfConnections(endsAccess: Bool) {
+        guard desired.mayRevoke, inventory.engine != .covey else { return }
         let names = inventory.voters.filter { host in
             let isOverdue = !host.isMonitoredOnly && view.agents[host.name]?.predatesRevocation == true
             return view.members[host.name]?.isReachable == true && (endsAccess || isOverdue)
@@ -520,11 +525,12 @@ package struct ChangePlanner {
         let isMigrating = view.membersOfOtherEngine(than: inventory).contains { !plan.leaving.contains($0) }
         let mayRestart = voters.count > 1 && !isMigrating && names.contains { view.agents[$0]?.needsRestart == true && !moved.contains($0) }
         // These come first, because publishing opens a recovered cluster to clients.
-        try planApplications()
+        let endsAccess = try planApplications()
         if inventory.enablesAuthentication, view.members.values.contains(where: { $0.isHealthy && !$0.isAuthenticationEnabled }) {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.enableAuthentication)
         }
+        planEndOfConnections(endsAccess: endsAccess)
         let isStale =
             view.record?.inventory.inventory.digest != inventory.digest || view.ledger?.isClosed == true || desired.endsDeviations
             || view.record?.joining.isEmpty == false || view.record?.drained.contains { view.members[$0]?.isHealthy != false } == true
