@@ -1220,7 +1220,7 @@ def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(en
         finally:
             is_restored.set()
         operator.ctl("put", "/gone/secret", "1")
-        assert not has_seen.result() and "FOR SOME SECONDS" in restore.output
+        assert not has_seen.result() and "UNTIL THE RECOVERY ENDS" in restore.output
 
 
 @long

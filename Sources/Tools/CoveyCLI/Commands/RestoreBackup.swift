@@ -342,7 +342,7 @@ extension OperatorSession {
         let mayUseLogin = mayAuthenticate(view) && (inventory.clientCA.isNone || inventory.clientCA.externalDirectory != nil)
         let login = "  - Passwords go back too. If the agents use a login, the cluster stays DOWN until they have the one of that time.\n"
         let users = "  - Users and roles that were made by hand go back too. Afterwards, repeat any later grants AND REMOVALS.\n"
-        let early = "  - These members cannot be closed to clients. FOR SOME SECONDS, applications have the access that they had then.\n"
+        let early = "  - These members cannot be closed to clients. UNTIL THE RECOVERY ENDS, the restored users and roles may apply.\n"
         return LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
             + (mayAuthenticate(view) ? users + (inventory.admitsClientsEarly ? early : "") : "")
             + (mayUseLogin ? login : "") + newTimelineNotice(view) + (Applications(view, now: runtime.now)?.restoreNotice ?? "")
