@@ -73,7 +73,9 @@ package struct ApplicationSteps: Sendable {
                 let isListed = !wanted.roles.isEmpty || !operation.record.inventory.inventory.applications.isEmpty
                 let reporting = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
                 let isPending = reporting.isEmpty || reporting.contains(where: \.isAccessPending)
-                return isListed || isPending ? .wait("no member reports them") : .done
+                if isListed || isPending { return .wait("no member reports them") }
+                operation.console.log("! the agents cannot read the users, so those of former applications were NOT CHECKED")
+                return .done
             }
             if access.changes(to: wanted).isEmpty { return .done }
             try await noteChangeOfAccess()
