@@ -56,11 +56,14 @@ class BackedUpCluster(Deployment):
         # The command refuses until the workers have chosen the host that takes backups.
         until(lambda: self.operator.covey("backup", "now", "--timeout", "2m", code=(0, 1, 3)).code == 0, "no backup was taken")
 
-    def backup_host(self):
+    def backup_hosts(self):
         def takes_backups(host):
             report = host.root / "var/lib/covey-backup/main/report.json"
             return host.server_pid() and report.exists() and json.loads(report.read_text())["taking"]
-        return until(lambda: next(filter(takes_backups, self.hosts), None), "no host takes the backups")
+        return list(filter(takes_backups, self.hosts))
+
+    def backup_host(self):
+        return until(self.backup_hosts, "no host takes the backups")[0]
 
     def wait_until_uploaded(self):
         """Waits until the target has everything that has happened so far. An idle cluster would say so only after a while."""
@@ -229,6 +232,25 @@ def test_damage_in_a_target_is_noticed(env, directory):
         file.write(bytes(100))
     until(lambda: "differs from its manifest" in " ".join(operator.status()["reasons"]), "the damage does not show in the status")
     cluster.back_up()
+
+
+@pytest.mark.qualify("backups")
+def test_changes_that_another_host_has_recorded_are_not_taken_for_damage(env, directory):
+    cluster = BackedUpCluster(env, directory)
+    first = cluster.backup_host()
+    earlier = set(until(cluster.change_files, "nothing is uploaded"))
+    # Without writes, the first host's next run continues from its own backup.
+    os.kill(first.server_pid(), signal.SIGSTOP)
+    until(lambda: cluster.backup_hosts() not in ([], [first]) and set(cluster.change_files()) - earlier, "no other host takes over")
+    earlier = set(cluster.change_files())
+    os.kill(first.server_pid(), signal.SIGCONT)
+    until(lambda: cluster.backup_hosts() == [first] and set(cluster.change_files()) - earlier, "the first host does not continue")
+    cluster.wait_until_uploaded()
+    cluster.back_up()
+    log = next(first.root.rglob("backup.log"))
+    until(lambda: "replayed" in log.read_text(), "the changes are not checked")
+    assert "cannot be replayed" not in log.read_text()
+    cluster.operator.wait_until_healthy()
 
 
 @pytest.mark.qualify("backups")

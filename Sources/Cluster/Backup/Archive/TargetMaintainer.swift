@@ -121,6 +121,10 @@ actor TargetMaintainer {
             _ = try await thread.run { [settings, ownKey] target throws(ArchiveError) in
                 try BackupArchive(target, settings.credentials.trust).restore(chain, with: [ownKey], to: .init(named: path))
             }
+        } catch .decryption(let name, .wrongKey) where name != base.snapshotName {
+            // Their signature and hash are valid, but each worker has a key of its own.
+            log("\(what) were not replayed, because another host has recorded some of them")
+            return nil
         } catch {
             // An operator may have pruned meanwhile.
             let pruned = try await thread.run { [settings] target throws(ArchiveError) in
