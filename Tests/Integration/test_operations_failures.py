@@ -443,3 +443,14 @@ def test_quorum_is_lost_during_a_migration_with_tls_and_the_survivor_is_already_
         host.kill()
     recover(cluster.operator, cluster.operator.wait_for_status("NO-QUORUM"))
     cluster.operator.expect_keys()
+
+
+@pytest.mark.qualify("operations-failures")
+def test_commands_that_start_together_leave_no_operation_open(env, directory):
+    operator = Deployment(env, directory).bootstrap().operator
+    for _ in range(30):
+        commands = [operator.start("certs", "renew", "n1") for _ in range(2)]
+        for command in commands:
+            command.popen.wait()
+        report = operator.status()
+        assert not report["runningOperation"] and "op abort" not in str(report["remedies"]), commands[0].output

@@ -62,9 +62,10 @@ actor OperationLock {
         do throws(OperationError) { try await first.acquire(request, view, opening) } catch {
             guard error.kind == .locked else { throw error }
             let latest = await reader.observe(.hosts)
-            guard Principal(commonName: latest.highestBallot.coordinator)?.isOperator == false,
-                latest.record == basis || latest.record?.openOperation?.id == id
-            else { throw error }
+            let isOutbidByAgent = Principal(commonName: latest.highestBallot.coordinator)?.isOperator == false
+            // A command that has started at the same moment gives up when it finds this operation open.
+            let isOpen = latest.record?.openOperation?.id == id && (isOutbidByAgent || latest.highestBallot.epoch < ballot.epoch)
+            guard isOpen || isOutbidByAgent && latest.record == basis else { throw error }
         }
         var takeover = request
         takeover.takeover = .operation(id)
