@@ -627,6 +627,21 @@ def test_a_restore_of_etcd_asks_to_restart_clients_with_a_password(env, director
 
 
 @long
+def test_enabling_authentication_ends_the_watches_that_etcd_would_keep(env, directory):
+    cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
+    operator, (request, response) = cluster.operator, env.methods["/etcdserverpb.Watch/Watch"]
+    with SelfMade(cluster, "other").channel() as channel:
+        create = request(create_request={"key": b"secret"}).SerializeToString()
+        responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter([create]), timeout=300)
+        assert response.FromString(next(responses)).created
+        operator.configure(auth=AUTHENTICATION)
+        operator.covey("apply", "--yes", "--soak=0s")
+        operator.ctl("put", "secret", "1")
+        with pytest.raises((grpc.RpcError, StopIteration)):
+            next(responses)
+
+
+@long
 def test_a_recovery_of_etcd_asks_for_that_too_although_no_member_reports_authentication(env, directory):
     cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
     cluster.operator.ctl("user", "add", "root:secret")

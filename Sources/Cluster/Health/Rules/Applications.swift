@@ -353,8 +353,7 @@ package struct Applications {
             found.append((application.name, "unless it uses only keys under \(prefixes). Compare those with: \(Remedy.show(.diskUsage))"))
         }
         guard !seesClients || inventory.clientCA.isNone else { return found }
-        let watches = inventory.engine == .covey ? "" : ". Open watches continue until you run: \(Remedy.restart(host: nil))"
-        return found + [("other clients", "those without a user are refused. These members do not report who is connected" + watches)]
+        return found + [("other clients", "those without a user are refused. These members do not report who is connected")]
     }
 
     /// What applications lose if the members get certificates from this CA of the user's, and trust only these CAs. Covey cannot

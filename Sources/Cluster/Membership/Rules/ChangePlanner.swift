@@ -525,10 +525,11 @@ package struct ChangePlanner {
         let isMigrating = view.membersOfOtherEngine(than: inventory).contains { !plan.leaving.contains($0) }
         let mayRestart = voters.count > 1 && !isMigrating && names.contains { view.agents[$0]?.needsRestart == true && !moved.contains($0) }
         // These come first, because publishing opens a recovered cluster to clients.
-        let endsAccess = try planApplications()
+        var endsAccess = try planApplications()
         if inventory.enablesAuthentication, view.members.values.contains(where: { $0.isHealthy && !$0.isAuthenticationEnabled }) {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.enableAuthentication)
+            endsAccess = true
         }
         planEndOfConnections(endsAccess: endsAccess)
         let isStale =
