@@ -1075,7 +1075,9 @@ def test_etcd_gets_no_certificates_from_a_ca_that_it_has_not_loaded(env, directo
     assert "covey restart" in cluster.operator.covey("certs", "renew", "--yes", code=3)
     cluster.operator.covey("restart", "--yes", "--soak=0s")
     assert "CUTS OFF any clients with certificates of your own" in cluster.operator.covey("certs", "renew", code=3)
-    cluster.operator.covey("certs", "renew", "--yes")
+    assert "STILL ACCEPTS" not in cluster.operator.covey("certs", "renew", "--yes")
+    put(new)
+    assert "STILL ACCEPTS" in cluster.operator.covey("certs", "renew", "--yes")
 
 
 @long

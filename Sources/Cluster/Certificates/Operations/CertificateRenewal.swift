@@ -133,7 +133,19 @@ package struct CertificateRenewal: Procedure {
                 try await provisioner.verifyServedCertificates(host)
             }
         }
+        let removesCA = CARole.allCases.contains { role in
+            // A bundle that cannot be read has been refused by the plan.
+            guard role.settings(operation.inventory).files != nil,
+                let own = try? operation.environment.certificates?.trustedFingerprints(role)
+            else { return false }
+            return VoterBundles(role, view).digests.values.contains { !$0.allSatisfy(own.contains) }
+        }
+        let warning = Phase.unlisted {
+            guard removesCA, operation.inventory.engine.binary != nil else { return }
+            operation.console.log("! etcd STILL ACCEPTS the CAs that you have removed, until you run: \(Remedy.restart(host: nil))")
+        }
         return trust + renewals + [
+            warning,
             .unlisted { try await provisioner.updateIntermediatesOfSpares() },
             // Their own CA may have been rotated.
             .unlisted { try await ConnectorSteps(operation).certifyAndWait() },
