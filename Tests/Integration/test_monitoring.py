@@ -186,6 +186,18 @@ def test_webhook_sends_each_event_once(env, directory):
     expect_once(" done", kind="converge", state="done")
 
 
+@pytest.mark.qualify("services")
+def test_a_webhook_that_reaches_nobody_is_a_finding(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    receiver = Receiver(cluster.hosts)
+    receiver.refused.add("n1")
+    report = cluster.operator.wait_for_status("DEGRADED")
+    assert "status 503" in " ".join(report["reasons"]) and "confidential" not in str(report)
+    receiver.refused.clear()
+    cluster.operator.wait_for_status("HEALTHY")
+    receiver.wait_for(level="HEALTHY")
+
+
 def fill_quota(cluster):
     script = "for i in $(seq 200); do head -c 1000000 /dev/zero | covey ctl --command-timeout=20s put big/$i || break; done"
     assert "space exceeded" in cluster.operator.run("sh", "-c", script)

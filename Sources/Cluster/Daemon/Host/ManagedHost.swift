@@ -218,6 +218,8 @@ package struct MemberMeasurements {
     package var elections = ElectionMonitor()
     package var lags = LagMonitor()
     package var unreachablePorts: [CARole: [String]] = [:]
+    /// Why the webhook's messages reach nobody.
+    package var webhookFailure: String?
     /// How many of the server's shared libraries have been replaced on disk; nil if it does not report that.
     package var replacedLibraries: Int?
 
@@ -226,5 +228,10 @@ package struct MemberMeasurements {
         (seen.elections, seen.laggingVoters) = (elections.report(at: now), lags.report(at: now))
         seen.unreachableClientPorts = unreachablePorts[.client] ?? []
         seen.unreachablePeerPorts = unreachablePorts[.peer] ?? []
+        if let webhookFailure {
+            let evidence = "the webhook in /etc/covey/webhook.url fails, so nobody is notified: \(webhookFailure)"
+            seen.problems.append(
+                AgentPB.Check(name: HealthProblem.webhook.rawValue, verdict: HealthProblem.webhook.verdict, evidence: evidence))
+        }
     }
 }

@@ -40,6 +40,9 @@ struct WebhookNotifier: Controller {
     private var retryAt: Int64 = 0
     private var deliveryFailure: String?
     private var loggedFailure: String?
+    /// Since when the file is invalid, or a message has failed that no other host has delivered either.
+    private var stuckSince: Int64?
+    private static let timeoutSeconds: Int64 = 30
 
     init(_ loop: EventLoop, _ agent: HostActor, _ metrics: AgentMetrics, _ page: WebhookReceiptPage, host: String, root: String) {
         (self.agent, self.metrics, self.page, self.host) = (agent, metrics, page, host)
@@ -51,6 +54,10 @@ struct WebhookNotifier: Controller {
         if let failure, failure != loggedFailure { agent.environment.events.warn("the webhook fails: \(failure)") }
         loggedFailure = failure
         metrics.recordWebhook(isFailing: failure != nil)
+        let isStuck = failure != nil && (deliveryFailure == nil || !queue.pending.isEmpty)
+        stuckSince = isStuck ? stuckSince ?? monotonicSeconds : nil
+        let lasting = stuckSince.flatMap { monotonicSeconds - $0 >= Self.timeoutSeconds ? failure : nil }
+        await agent.run { $0.measurements.webhookFailure = lasting }
         return .seconds(1)
     }
 

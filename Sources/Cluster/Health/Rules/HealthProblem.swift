@@ -35,6 +35,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case renewal = "certificate.renewal"
     case expiredCertificate = "certificate.expired"
     case caExpiry = "ca.expiry"
+    case webhook = "webhook.failing"
     /// Not a problem: what the agent is waiting for.
     case waiting = "healing.waiting"
     /// Not a problem: the state of backups is reported even when they are fine.
@@ -59,7 +60,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
             .fail
         case .readOnlyDisk, .missingMount, .unitOverride, .portInUse, .descriptors: .fail
         case .backup, .backupTarget, .backupDamage, .backupRival, .growth, .healingBlocked, .caExpiry, .renewal: .warn
-        case .backupKey, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: .warn
+        case .backupKey, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity, .webhook: .warn
         case .backupsAreGood, .waiting: .pass
         }
     }
@@ -72,7 +73,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .restarts, .descriptors: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: false
-        case .backupRival, .backupKey: false
+        case .backupRival, .backupKey, .webhook: false
         }
     }
 
@@ -89,6 +90,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .missingMount: .mountDisks(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
         case .restarts, .backupsAreGood, .backupRival, .backupKey, .growth, .spaceExhausted, .healingBlocked, .caExpiry, .waiting: nil
+        case .webhook: nil
         case .backups, .backup, .backupTarget, .backupDamage: .backUpNow
         case .backupWorker: .restartServer(host: host, unit: "covey-backup@\(cluster)")
         case .descriptors: .restartServer(host: host, unit: "covey-server@\(cluster)")
@@ -133,6 +135,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .renewal: "its certificates cannot be renewed"
         case .expiredCertificate: "a certificate has expired, so new connections fail"
         case .caExpiry: "a CA expires soon"
+        case .webhook: "its webhook fails"
         case .waiting: "maintenance is waiting"
         case .backupsAreGood: "backups are verified"
         }
