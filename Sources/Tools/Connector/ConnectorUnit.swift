@@ -84,9 +84,12 @@ struct ConnectorUnit {
     }
 
     private func installBinary() throws {
-        let content = try FileSystem.read("/proc/self/exe", bytesMax: 1 << 30)
+        let (content, parent) = (try FileSystem.read("/proc/self/exe", bytesMax: 1 << 30), FileSystem.parent(of: Self.binary))
+        try FileSystem.makeDirectories(parent, mode: 0o755)
+        guard try !FileSystem.volume(of: parent).isMountedNoexec else {
+            throw OperationError(.refused, text: "\(parent) is mounted noexec. Mount a file system without that option there")
+        }
         guard try !FileSystem.exists(Self.binary) || FileSystem.read(Self.binary, bytesMax: 1 << 30) != content else { return }
-        try FileSystem.makeDirectories(FileSystem.parent(of: Self.binary), mode: 0o755)
         try FileSystem.write(content, to: Self.binary, mode: 0o755)
     }
 
