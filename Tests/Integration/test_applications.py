@@ -19,6 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
+from harness import cleanup
 from harness.addresses import free_port
 from harness.agents import AGENT_METRICS_PORT, Credentials, Deployment, Machine, Process, message, openssl, server_setting, until
 from harness.clock import clock_library
@@ -626,19 +627,67 @@ def test_a_restore_of_etcd_asks_to_restart_clients_with_a_password(env, director
     assert "RESTART every client that has a password" in operator.covey("restore", "old.db", code=3)
 
 
-@long
-def test_enabling_authentication_ends_the_watches_that_etcd_would_keep(env, directory):
-    cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
-    operator, (request, response) = cluster.operator, env.methods["/etcdserverpb.Watch/Watch"]
-    with SelfMade(cluster, "other").channel() as channel:
-        create = request(create_request={"key": b"secret"}).SerializeToString()
-        responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter([create]), timeout=300)
-        assert response.FromString(next(responses)).created
-        operator.configure(auth=AUTHENTICATION)
-        operator.covey("apply", "--yes", "--soak=0s")
-        operator.ctl("put", "secret", "1")
+def open_watch(env, client, host, key):
+    """Returns the remaining responses of a watch on one member."""
+    request, response = env.methods["/etcdserverpb.Watch/Watch"]
+    channel = client.channel(f"{host.address}:{host.ports['client']}")
+    cleanup.defer(channel.close)
+    create = request(create_request={"key": key}).SerializeToString()
+    responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter([create]), timeout=600)
+    first = response.FromString(next(responses))
+    assert first.created and not first.canceled, first
+    return responses
+
+
+def expect_ended(cluster, key, *watches):
+    cluster.operator.ctl("put", key, "1")
+    for watch in watches:
         with pytest.raises((grpc.RpcError, StopIteration)):
-            next(responses)
+            next(watch)
+    cluster.operator.wait_for_status("HEALTHY")
+
+
+@long
+def test_no_watch_on_etcd_outlasts_its_permission(env, directory):
+    cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
+    operator, app, apply = cluster.operator, SelfMade(cluster, "app"), ("apply", "--yes", "--soak=0s")
+
+    # Authentication is enabled.
+    watch = open_watch(env, app, cluster.n1, b"/secret")
+    operator.configure(auth=AUTHENTICATION, applications="{app: {kind: kubernetes, write: [/app/]}}")
+    operator.covey(*apply)
+    expect_ended(cluster, "/secret", watch)
+
+    # Another kind has the same prefixes, but not the role root.
+    watch = open_watch(env, app, cluster.n1, b"/secret")
+    operator.configure(applications="{app: {write: [/app/]}}")
+    operator.covey(*apply)
+    expect_ended(cluster, "/secret", watch)
+
+    # The command ends between the change and the restarts.
+    operator.ctl("role", "grant-permission", "covey:app:app", "read", "/secret")
+    until(lambda: findings(cluster, "application.access"), "the permission is not noticed")
+    watch = open_watch(env, app, cluster.n1, b"/secret")
+    operator.before_step("restart n1", "exit 1")
+    operator.covey(*apply, code=(1, 4))
+    operator.covey("op", "abort")
+    assert "n1 still serves any connections" in " ".join(operator.wait_for_status("DEGRADED")["reasons"])
+    operator.configure(hooks=None)
+    operator.covey(*apply)
+    expect_ended(cluster, "/secret", watch)
+
+    # The same plan adds a member before it takes the prefix away.
+    operator.configure(applications="{app: {write: [/other/]}}")
+    operator.edit(f"{cluster.n2.inventory_entry}}}", f"{cluster.n2.inventory_entry}, role: spare}}")
+    operator.edit(f"{cluster.n4.inventory_entry}, role: spare}}", f"{cluster.n4.inventory_entry}}}")
+    reached, is_watching = operator.directory / "reached", operator.directory / "is-watching"
+    operator.before_step("configure the applications' access", f"touch {reached}; until [ -e {is_watching} ]; do sleep 0.1; done")
+    command = operator.start(*apply)
+    until(reached.exists, "the step is not reached", lambda: command.output)
+    watch = open_watch(env, app, cluster.n4, b"/app/key")
+    is_watching.touch()
+    command.wait(0)
+    expect_ended(cluster, "/app/key", watch)
 
 
 @long

@@ -199,7 +199,8 @@ class Machine:
 
     def before_step(self, step, script):
         """Installs a beforeStep hook that runs a shell script before the named step."""
-        hook = write_script(self.directory / ("hook-" + secrets.token_hex(4)), "if grep -qF '\"%s\"'; then %s; fi" % (step, script))
+        text = "if grep -qF %s; then %s; fi" % (shlex.quote('"%s"' % step), script)
+        hook = write_script(self.directory / ("hook-" + secrets.token_hex(4)), text)
         self.configure(hooks="{beforeStep: [%s], timeout: 10m}" % hook)
 
     # The cluster's state

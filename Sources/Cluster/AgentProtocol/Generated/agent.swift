@@ -286,6 +286,7 @@ package enum AgentPB {
         package var formerHolders: [AgentPB.ExposedCA] = []
         package var connectorTrust: [AgentPB.SignedConnectorTrust] = []
         package var formerClientCaEnds: [UInt64] = []
+        package var accessReductions: UInt64 = 0
 
         package init() {}
         package init(
@@ -299,7 +300,7 @@ package enum AgentPB {
             releaseSettings: String = "", sharedCas: Bytes = [], exposedRecipients: [String] = [], exposedCas: [AgentPB.ExposedCA] = [],
             keysWithCas: [AgentPB.KeyWithCAs] = [], agents: [AgentPB.ListedAgent] = [], triedReleases: [String] = [],
             formerAgents: [AgentPB.ListedAgent] = [], agentsUnknownUntil: Int64 = 0, formerHolders: [AgentPB.ExposedCA] = [],
-            connectorTrust: [AgentPB.SignedConnectorTrust] = [], formerClientCaEnds: [UInt64] = []
+            connectorTrust: [AgentPB.SignedConnectorTrust] = [], formerClientCaEnds: [UInt64] = [], accessReductions: UInt64 = 0
         ) {
             self.uid = uid
             self.sequence = sequence
@@ -339,6 +340,7 @@ package enum AgentPB {
             self.formerHolders = formerHolders
             self.connectorTrust = connectorTrust
             self.formerClientCaEnds = formerClientCaEnds
+            self.accessReductions = accessReductions
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -382,12 +384,14 @@ package enum AgentPB {
                 case 36: try reader.read(&formerHolders)
                 case 37: try reader.read(&connectorTrust)
                 case 38: try reader.read(&formerClientCaEnds)
+                case 39: try reader.read(&accessReductions)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(39, accessReductions)
             writer.packed(38, formerClientCaEnds)
             writer.field(37, connectorTrust)
             writer.field(36, formerHolders)
@@ -469,6 +473,7 @@ package enum AgentPB {
                 FieldDescriptor(36, "former_holders", .message({ AgentPB.ExposedCA.descriptor }), .repeated),
                 FieldDescriptor(37, "connector_trust", .message({ AgentPB.SignedConnectorTrust.descriptor }), .repeated),
                 FieldDescriptor(38, "former_client_ca_ends", .uint64, .packed),
+                FieldDescriptor(39, "access_reductions", .uint64),
             ])
     }
 

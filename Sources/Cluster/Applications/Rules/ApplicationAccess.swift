@@ -23,6 +23,15 @@ extension AgentPB.Access {
         case revokeRole(String, user: String)
         case deleteUser(String)
         case deleteRole(String)
+
+        /// Whether an open watch can lose its permission. A grant can take away only the right to write.
+        package var reducesAccess: Bool {
+            switch self {
+            case .addRole, .grant, .addUser, .setPassword, .grantRole: false
+            case .revoke, .deleteUser: true
+            case .revokeRole(let role, _), .deleteRole(let role): role != AgentPB.Access.compactorRole
+            }
+        }
     }
 
     /// What the applications of this inventory need, with these credentials.

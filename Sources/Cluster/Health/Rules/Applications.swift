@@ -46,11 +46,10 @@ package struct Applications {
         return access.map { !$0.changes(to: wanted).isEmpty } ?? (wanted != AgentPB.Access(of: record, under: inventory))
     }
 
-    package func losesPrefixes(under target: Inventory) -> Bool {
-        view.members.values.contains(where: \.isAuthenticationEnabled)
-            && inventory.applications.contains { old in
-                !target.applications.contains { $0.name == old.name && old.prefixes(lostIn: $0).isEmpty }
-            }
+    /// Whether a client may lose access if the store's users and roles are made to match `target`.
+    package func reducesAccess(under target: Inventory) -> Bool {
+        guard target.enablesAuthentication || view.members.values.contains(where: \.isAuthenticationEnabled) else { return false }
+        return access?.changes(to: AgentPB.Access(of: record, under: target)).contains(where: \.reducesAccess) ?? true
     }
 
     // MARK: What was handed out, and what is seen
@@ -587,13 +586,11 @@ package struct Applications {
         }
     }
 
-    /// etcd checks for revocation only in a handshake. Of a static pod, the agent does not know the process.
+    /// etcd checks a certificate only in the handshake, and a watch only at its start. A static pod's process is unknown.
     private var survivingConnections: [Symptom] {
-        guard inventory.engine != .covey, record.openOperation == nil, let name = record.revokedFromApplications.last?.application else {
-            return []
-        }
+        guard inventory.engine != .covey, record.openOperation == nil else { return [] }
         return inventory.voters.filter { !$0.isMonitoredOnly && view.agents[$0.name]?.predatesRevocation == true }.map { host in
-            let text = "\(host.name) still serves any connections that \(name) has opened with a certificate that is now revoked"
+            let text = "\(host.name) still serves any connections and watches that clients have opened before their access was revoked"
             return Symptom(.applicationAccess, on: host.name, .degraded, text, [.restart(host: nil)])
         }
     }

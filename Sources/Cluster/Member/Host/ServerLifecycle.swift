@@ -83,25 +83,29 @@ package final class ServerLifecycle {
         return found
     }
 
-    /// Its first line is the process that ran when the newest of the applications' revocations arrived. The others are their serials.
+    /// Its first line is the process that ran when the newest of the applications' revocations arrived. The others name them.
     private var revocationsFile: String { machine.paths.records + "/revoked-applications" }
+
+    private func revocations(_ record: ClusterRecord) -> [String] {
+        record.revokedFromApplications.map(\.serial) + (record.accessReductions == 0 ? [] : ["access \(record.accessReductions)"])
+    }
 
     /// The first line of that file, or nil if it lacks a revocation.
     private func processAtRevocation(_ record: ClusterRecord) throws(SystemError) -> String? {
-        let serials = record.revokedFromApplications.map(\.serial)
-        guard !serials.isEmpty else { return "" }
+        let wanted = revocations(record)
+        guard !wanted.isEmpty else { return "" }
         let lines = try machine.disk.textOrEmpty(revocationsFile).split(separator: "\n").map(String.init)
-        return Set(serials).isSubset(of: lines) ? lines.first : nil
+        return Set(wanted).isSubset(of: lines) ? lines.first : nil
     }
 
     /// Called after the revocation lists have been written.
     package func noteRevocations(_ record: ClusterRecord) throws(AgentError) {
         guard try machine.perform({ try processAtRevocation(record) }) == nil else { return }
-        let lines = [process(try machine.unit())] + record.revokedFromApplications.map(\.serial)
+        let lines = [process(try machine.unit())] + revocations(record)
         try machine.write(Array(lines.joined(separator: "\n").utf8), to: revocationsFile, mode: 0o600)
     }
 
-    /// Whether the server may have accepted an application's certificate that is now revoked.
+    /// Whether the server may have accepted a certificate that is now revoked, or a watch that is no longer permitted.
     package func predatesRevocation(_ unit: AgentPB.UnitState) -> Bool {
         guard unit.mainProcess > 0, let record = machine.knownRecord else { return false }
         let noted = machine.fileErrors.reporting(else: nil) { try processAtRevocation(record) }

@@ -8,7 +8,6 @@ import Rules
 package struct ApplicationSteps: Sendable {
     /// A connector finds a new member within two.
     private static let connectorSeconds = 20
-    private static let accessCheckpoint = "change-access"
 
     private let operation: OpenOperation
     private var isOperator: Bool { operation.environment.signatures.principal.isOperator }
@@ -41,18 +40,20 @@ package struct ApplicationSteps: Sendable {
         }
     }
 
-    /// Precedes each change that can end a client's access to restored data.
-    func noteChangeOfAccess() async throws(OperationError) {
-        guard operation.inventory.engine != .covey, operation.record.operation?.isRecovery == true else { return }
-        try await operation.pass(Self.accessCheckpoint)
+    /// Surrounds each change that can end a client's access. The first call covers a command that ends before the second (ADR 57).
+    func noteReductionOfAccess() async throws(OperationError) {
+        guard operation.inventory.engine != .covey else { return }
+        try await operation.commit { $0.accessReductions &+= 1 }
     }
 
     /// etcd admits clients while it still has the restored users, and never checks their connections and watches again.
-    func endConnectionsToRestoredData(on host: String) async throws(OperationError) {
-        guard operation.hasPassed(Self.accessCheckpoint), !operation.hasPassed("restart \(host)") else { return }
-        try await MemberRestarter(operation).restart(host, activating: nil)
-        try await operation.pass("restart \(host)")
-        operation.console.log(host, "was restarted, to end the watches that only the restored users and roles had allowed")
+    func endConnectionsToRestoredData() async throws(OperationError) {
+        guard operation.inventory.engine != .covey else { return }
+        let view = await operation.observe(.hosts)
+        for host in operation.voters where view.agents[host]?.predatesRevocation == true {
+            try await MemberRestarter(operation).restart(host, activating: nil)
+            operation.console.log(host, "was restarted, to end the watches that only the restored users and roles had allowed")
+        }
     }
 
     private func revokeFormerCredentials() async throws(OperationError) -> Bool {
@@ -67,8 +68,9 @@ package struct ApplicationSteps: Sendable {
     /// Makes the store's roles and users match the record.
     package func updateAccess() async throws(OperationError) {
         let wanted = AgentPB.Access(of: operation.record, under: operation.inventory)
+        var isReduced = false
         try await MembershipChanger(operation).converge("configure-applications", "the applications' users are not in place") { view, _ in
-            guard let access = Applications(view, now: operation.runtime.now)?.access else {
+            guard let applications = Applications(view, now: operation.runtime.now), let access = applications.access else {
                 // An agent that can never read users has never created any. Restored data may have some that no inventory lists.
                 let isListed = !wanted.roles.isEmpty || !operation.record.inventory.inventory.applications.isEmpty
                 let reporting = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
@@ -78,9 +80,13 @@ package struct ApplicationSteps: Sendable {
                 return .done
             }
             if access.changes(to: wanted).isEmpty { return .done }
-            try await noteChangeOfAccess()
+            if !isReduced, applications.reducesAccess(under: operation.inventory) {
+                try await noteReductionOfAccess()
+                isReduced = true
+            }
             return .call(.configureApplications)
         }
+        if isReduced { try await noteReductionOfAccess() }
     }
 
     /// A member learns of a revocation only through its agent.

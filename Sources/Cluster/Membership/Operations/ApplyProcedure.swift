@@ -403,7 +403,7 @@ package final class ApplyProcedure: Procedure {
         case .restart:
             return [.unlisted { try await MemberRestarter(operation).restartChanged() }]
         case .enableAuthentication:
-            return phase { try await members.enableAuthentication() }
+            return phase { try await members.enableAuthentication(hasServedClients: plan.kind != .bootstrap) }
         case .configureApplications:
             return phase { try await ApplicationSteps(operation).configure() }
         case .endRevokedConnections(let names):

@@ -277,12 +277,17 @@ package struct MembershipChanger: Sendable {
 
     // MARK: Authentication
 
-    package func enableAuthentication() async throws(OperationError) {
+    package func enableAuthentication(hasServedClients: Bool = true) async throws(OperationError) {
+        var isReduced = false
         try await converge("enable-authentication", "authentication is not enabled") { view, _ in
             if view.members.values.allSatisfy({ !$0.isHealthy || $0.isAuthenticationEnabled }) { return .done }
-            try await ApplicationSteps(operation).noteChangeOfAccess()
+            if !isReduced, hasServedClients {
+                try await ApplicationSteps(operation).noteReductionOfAccess()
+                isReduced = true
+            }
             return .call(.enableAuthentication)
         }
+        if isReduced { try await ApplicationSteps(operation).noteReductionOfAccess() }
     }
 
     /// The number of voters, and the failures that they tolerate according to each other.

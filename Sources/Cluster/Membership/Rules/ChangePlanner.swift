@@ -118,8 +118,7 @@ package struct ChangePlanner {
                 "if \($0.name) has run since its certificate was revoked, RESTART it afterwards: most clients keep that certificate"
             }
         }
-        // A recovery that was aborted may have corrected the restored users, but not restarted its member.
-        return endsCredentials || !manual.isEmpty || applications.losesPrefixes(under: inventory) || view.ledger?.isClosed == true
+        return endsCredentials || isNeeded && applications.reducesAccess(under: inventory)
     }
 
     /// etcd keeps a connection whose certificate is revoked, and a watch whose permission has ended.
@@ -127,7 +126,8 @@ package struct ChangePlanner {
         guard desired.mayRevoke, inventory.engine != .covey else { return }
         let names = inventory.voters.filter { host in
             let isOverdue = !host.isMonitoredOnly && view.agents[host.name]?.predatesRevocation == true
-            return view.members[host.name]?.isReachable == true && (endsAccess || isOverdue)
+            let isMember = view.members[host.name]?.isReachable == true
+            return isMember && isOverdue || endsAccess && (isMember || plan.joining.contains(host.name))
         }.map(\.name)
         guard !names.isEmpty else { return }
         let kept = "\(names.joined(separator: ", ")) KEEP the connections and watches of those whose access has ended"

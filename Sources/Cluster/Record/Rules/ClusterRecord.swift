@@ -72,6 +72,8 @@ package struct ClusterRecord: Sendable, Equatable {
     package var lastReplacement: Int64 = 0
     /// The hosts whose members an operator has stopped, and which are therefore not replaced.
     package var drained: [String] = []
+    /// Rises before and after each change of etcd's users that can end a client's access (ADR 57).
+    package var accessReductions: UInt64 = 0
     /// The current or the last operation. Its `inventory` is in `target`.
     package var operation: AgentPB.Operation?
     /// The inventory that the open operation puts into effect; otherwise the one in effect.
@@ -327,7 +329,8 @@ package struct ClusterRecord: Sendable, Equatable {
             exposedRecipients: exposedRecipients, exposedCas: exposedCAs, keysWithCas: keysWithCAs, agents: agents.entries,
             triedReleases: triedReleases, formerAgents: agents.former, agentsUnknownUntil: agents.unknownUntil,
             formerHolders: formerHolders,
-            connectorTrust: connectorTrust, formerClientCaEnds: formerClientCAEnds.map { UInt64(clamping: $0) }
+            connectorTrust: connectorTrust, formerClientCaEnds: formerClientCAEnds.map { UInt64(clamping: $0) },
+            accessReductions: accessReductions
         ).encoded()
     }
 
@@ -343,6 +346,7 @@ package struct ClusterRecord: Sendable, Equatable {
             (joining, lastReplacement, drained) = (wire.joining, wire.lastReplacement, wire.drained)
             deviations = wire.deviations ?? .init()
             appliedFiles = wire.appliedFiles
+            accessReductions = wire.accessReductions
             release = ArtifactManifest(wire.release)
             previousRelease = ArtifactManifest(wire.previousRelease)
             triedReleases = wire.triedReleases

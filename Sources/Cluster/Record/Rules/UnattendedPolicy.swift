@@ -19,6 +19,7 @@ package enum UnattendedPolicy {
         (expected.inventory, expected.target, expected.isGenerationAutomatic) =
             (record.inventory, record.target, record.isGenerationAutomatic)
         (expected.membership, expected.operation) = (record.membership, record.operation)
+        expected.accessReductions = record.accessReductions
         // The records in between are unknown, and may have been replacements.
         let isReplacement = record.operation?.kind == MaintenanceAction.replace(nil).kind
         let mayReplace = basis.inventory.inventory.maintenance.replacesMembers && (isReplacement || record.sequence != basis.sequence + 1)

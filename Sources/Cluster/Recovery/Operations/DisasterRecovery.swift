@@ -278,7 +278,7 @@ package struct DisasterRecovery: EmergencyProcedure {
             phases.append(Phase("authentication", "enabled") { try await MembershipChanger(operation).enableAuthentication() })
         }
         phases += [
-            .unlisted { try await ApplicationSteps(operation).endConnectionsToRestoredData(on: spec.host) },
+            .unlisted { try await ApplicationSteps(operation).endConnectionsToRestoredData() },
             Phase("members", "reachable members have rejoined") { try await addOthers(operation) },
             Phase("open", "open to clients") {
                 try await hosts.publish()
