@@ -142,7 +142,8 @@ extension ClusterReport {
         if record.openOperation == nil, record.membership == nil {
             worsen(.noRecord, .unknown, "the cluster record has no members", inventory.hasAdoptedUnits ? .adopt : .apply)
         }
-        let admission = record.inventory.inventory.admitsClientsEarly ? "may have outdated users and roles" : "is closed to clients"
+        let admission =
+            record.inventory.inventory.admitsClientsEarly ? "may have outdated users and roles" : "is closed to clients of other hosts"
         if record.openOperation != nil, record.activeMembership?.isClosed == true {
             worsen(.closed, .atRisk, "the cluster \(admission) until the operation has ended")
         } else if record.openOperation == nil, record.membership?.isClosed == true {

@@ -342,9 +342,10 @@ extension OperatorSession {
         let mayUseLogin = mayAuthenticate(view) && (inventory.clientCA.isNone || inventory.clientCA.externalDirectory != nil)
         let login = "  - Passwords go back too. If the agents use a login, the cluster stays DOWN until they have the one of that time.\n"
         let users = "  - Users and roles that were made by hand go back too. Afterwards, repeat any later grants AND REMOVALS.\n"
-        let early = "  - These members cannot be closed to clients. UNTIL THE RECOVERY ENDS, the restored users and roles may apply.\n"
+        let admitted = inventory.admitsClientsEarly ? "all clients" : "clients on the members' own hosts"
+        let early = "  - UNTIL THE RECOVERY ENDS, the restored users and roles may apply to \(admitted).\n"
         return LeaseNotice.text(leasedKeys, areDropped: areDropped, listsPatroni: inventory.applications.contains { $0.kind == .patroni })
-            + (mayAuthenticate(view) ? users + (inventory.admitsClientsEarly ? early : "") : "")
+            + (mayAuthenticate(view) ? users + early : "")
             + (mayUseLogin ? login : "") + newTimelineNotice(view) + (Applications(view, now: runtime.now)?.restoreNotice ?? "")
     }
 
