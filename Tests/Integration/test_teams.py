@@ -212,6 +212,10 @@ def test_a_revocation_ends_the_connections_that_etcd_has(env, directory):
     assert all(cluster.server_pids()[name] != pid for name, pid in before.items())
     operator.covey("op", "pause", "--reason", "no restarts")
     assert "STILL HAS any connection" in operator.covey("operator", "revoke", "bob", code=1)
+    operator.covey("op", "unpause")
+    assert "n1 still serves any connections" in " ".join(operator.wait_for_status("DEGRADED")["reasons"])
+    operator.covey("apply", "--yes", "--soak=0s")
+    operator.wait_until_healthy()
 
 
 def test_a_revocation_includes_the_certificates_from_clusters_that_share_the_client_ca(env, directory):

@@ -23,6 +23,6 @@ package struct ShutOutOperators: Sendable {
 
     package func apply(to record: inout ClusterRecord, now: Int64) {
         record.formerHolders = record.formerHolders.filter { !keptCAs.contains($0) } + keptCAs
-        record.revoke(certificates, now: now)
+        record.revoke(certificates, now: now, endsAccess: true)
     }
 }

@@ -66,8 +66,11 @@ package struct HostEviction: EmergencyProcedure {
         let (now, local) = (coordinator.environment.runtime.now, try coordinator.environment.certificates?.issued() ?? [])
         // Ending a recovery would leave the cluster down. One that the host obstructs is started again without it.
         proposal.isEmergency = record.openOperation?.isRecovery != true
-        proposal.change = { [name] record in
-            if !record.evicted.contains(name) { record.evicted.append(name) }
+        proposal.change = { [name, hadAccess = mayHaveConnections(record)] record in
+            if !record.evicted.contains(name) {
+                record.evicted.append(name)
+                if hadAccess { record.accessReductions &+= 1 }
+            }
             record.revoke((record.issued + local).filter { $0.owner == name }, now: now)
             if record.inventory != target { record.deviations.evicted = Set(record.deviations.evicted + [name]).sorted() }
             record.deviations.roles.removeAll { $0 == name }

@@ -72,7 +72,7 @@ package struct ClusterRecord: Sendable, Equatable {
     package var lastReplacement: Int64 = 0
     /// The hosts whose members an operator has stopped, and which are therefore not replaced.
     package var drained: [String] = []
-    /// Rises before and after each change of etcd's users that can end a client's access (ADR 57).
+    /// Rises with each change that ends an access whose connections or watches etcd would keep (ADR 57).
     package var accessReductions: UInt64 = 0
     /// The current or the last operation. Its `inventory` is in `target`.
     package var operation: AgentPB.Operation?
@@ -150,8 +150,10 @@ package struct ClusterRecord: Sendable, Equatable {
 
     /// Moves certificates to the revocation list, and forgets those that expired long ago, allowing for a wrong clock.
     /// CA keys do not expire, so their holders are never forgotten.
-    package mutating func revoke(_ certificates: [AgentPB.IssuedCertificate], now: Int64) {
+    /// `endsAccess`: their holders must also lose the connections that they have, unlike those of superseded certificates.
+    package mutating func revoke(_ certificates: [AgentPB.IssuedCertificate], now: Int64, endsAccess: Bool = false) {
         for var certificate in certificates where !revoked.contains(where: { $0.serial == certificate.serial }) {
+            if endsAccess, certificate.ca == CAKind.client.rawValue { accessReductions &+= 1 }
             certificate.revoked = now
             certificate.der = []
             revoked.append(certificate)

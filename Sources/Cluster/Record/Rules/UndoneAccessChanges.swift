@@ -70,7 +70,7 @@ package struct UndoneAccessChanges: Sendable, Equatable {
 
     package func apply(to record: inout ClusterRecord, now: Int64) {
         record.issued += issued.filter { !record.issued.contains($0) }
-        record.revoke(revoked, now: now)
+        record.revoke(revoked, now: now, endsAccess: true)
         record.evicted += evictedFormerHosts.filter { !record.evicted.contains($0) }
         record.distrustedCAs += distrustedCAs.filter { !record.distrustedCAs.contains($0) }
         record.exposedCAs += exposedCAs.filter { !record.exposedCAs.contains($0) }

@@ -242,7 +242,7 @@ struct CertificateOwners {
         let now = session.runtime.now
         let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: mayInterrupt(theirs, view)) {
             $0.exposedCAs = $0.exposedCAs.filter { !cas.contains($0) } + cas
-            $0.revoke(theirs, now: now)
+            $0.revoke(theirs, now: now, endsAccess: true)
             if !cas.isEmpty { $0.formerHolders.removeAll { $0.holder == name } }
         }
         try await session.coordinator.run(update, view: view)
