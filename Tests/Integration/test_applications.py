@@ -691,6 +691,16 @@ def test_no_watch_on_etcd_outlasts_its_permission(env, directory):
 
 
 @long
+def test_revoking_a_password_restarts_etcd_after_its_user_is_deleted(env, directory):
+    operator = Deployment(
+        env, directory, voters=1, auth=AUTHENTICATION, server=server_setting(env, "etcd35"),
+        applications="{shop: {kind: patroni, write: [/shop/]}}").bootstrap().operator
+    operator.covey("certs", "issue", "shop")
+    operator.covey("certs", "revoke", "shop", "--yes")
+    assert "Nothing to do" in operator.covey("apply")
+
+
+@long
 def test_a_recovery_of_etcd_asks_for_that_too_although_no_member_reports_authentication(env, directory):
     cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
     cluster.operator.ctl("user", "add", "root:secret")

@@ -48,9 +48,7 @@ extension Subcommand {
             guard !copies.isEmpty else { throw OperationError(.refused, text: "no certificate was issued by hand, and " + notice) }
             session.console.log("! " + notice)
         }
-        let code = try await owners.revoke(copies, of: name, commandName: command.name, view)
-        if copies.contains(where: { !$0.passwordHash.isEmpty }) { try await session.coordinator.run(CredentialChange(revokedFrom: name)) }
-        return code
+        return try await owners.revoke(copies, of: name, commandName: command.name, view)
     }
 }
 

@@ -257,6 +257,7 @@ struct CertificateOwners {
             let reason = after.unreachable[host] ?? "it has an older cluster record"
             session.console.log(host, "still accepts \(name): \(reason); it learns of the revocation from the other agents when it is back")
         }
+        if theirs.contains(where: { !$0.passwordHash.isEmpty }) { try await session.coordinator.run(CredentialChange(revokedFrom: name)) }
         // The rotation of a member CA restarts them anyway.
         let isRestartDue = cas.contains { $0.role == CAKind.peer.rawValue }
         if !isRestartDue, theirs.contains(where: { $0.ca == CAKind.client.rawValue }), await !closeConnections(of: name, after) { return 1 }
