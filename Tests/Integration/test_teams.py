@@ -218,6 +218,13 @@ def test_a_revocation_ends_the_connections_that_etcd_has(env, directory):
     operator.wait_until_healthy()
 
 
+def test_the_certificates_that_a_rotation_supersedes_ask_for_no_further_restart_of_etcd(env, directory):
+    cluster = Deployment(env, directory, voters=1, server=server_setting(env, "etcd35")).bootstrap()
+    cluster.add_operator("ci")
+    cluster.operator.covey("certs", "rotate-ca", "client", "--yes", "--waive=n1", "--waive=ci")
+    assert "still serves any connections" not in str(cluster.operator.status()["reasons"])
+
+
 def test_a_revocation_includes_the_certificates_from_clusters_that_share_the_client_ca(env, directory):
     main = Deployment(env, directory, voters=1).bootstrap()
     events = main.beside("events", 1, tls=main.share_client_ca()).bootstrap()

@@ -23,6 +23,7 @@ package struct ShutOutOperators: Sendable {
 
     package func apply(to record: inout ClusterRecord, now: Int64) {
         record.formerHolders = record.formerHolders.filter { !keptCAs.contains($0) } + keptCAs
-        record.revoke(certificates, now: now, endsAccess: true)
+        // A rotation of the client CA only supersedes certificates, and has restarted etcd by now.
+        record.revoke(certificates, now: now, endsAccess: certificates.contains { $0.ca == CAKind.agent.rawValue })
     }
 }
