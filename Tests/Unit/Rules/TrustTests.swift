@@ -55,6 +55,21 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
         #expect(record.revoked.map(\.serial) == ["04", "05"])
     }
 
+    @Test func `an application's expired certificates are revoked with its present one`() throws {
+        let (year, owner): (Int64, String) = (365 * 86_400, AgentPB.IssuedCertificate.applicationPrefix + "shop")
+        var record = try Fixture.record { $0.issued = [] }
+        for number: Int64 in 0..<4 {
+            var credential = certificate("0\(number)", of: owner)
+            (credential.notBefore, credential.notAfter) = (Fixture.now + number * year + 600, Fixture.now + (number + 1) * year)
+            record.issued.add(credential: credential)
+            record.revoke([], now: credential.notBefore)
+        }
+        record.revoke(record.credentials, now: Fixture.now + 4 * year)
+        #expect(record.revoked.map(\.serial) == ["00", "01", "02", "03"])
+        record.revoke([], now: Fixture.now + 6 * year)
+        #expect(record.revoked.isEmpty)
+    }
+
     @Test func `the first list keeps the hosts that are down`() throws {
         var record = try Fixture.record { $0.issued = [old, certificate("03", of: "kv2")] }
         #expect(record.agents.admits("kv1", serial: "ff"))

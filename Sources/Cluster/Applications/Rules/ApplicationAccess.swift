@@ -219,13 +219,9 @@ extension AgentPB.IssuedCertificate {
 }
 
 extension [AgentPB.IssuedCertificate] {
-    /// Replaces an entry that the operator's index has supplied without its details, and predecessors that have expired.
+    /// Replaces an entry that the operator's index has supplied without its details.
     package mutating func add(credential: AgentPB.IssuedCertificate) {
-        removeAll {
-            $0.serial == credential.serial
-                || $0.owner == credential.owner && $0.connector == credential.connector && $0.passwordHash == credential.passwordHash
-                    && $0.notAfter < credential.notBefore
-        }
+        removeAll { $0.serial == credential.serial }
         // A connector fetches only the newest one.
         for index in indices where self[index].connector == credential.connector { self[index].der = [] }
         append(credential)

@@ -160,9 +160,16 @@ package struct ClusterRecord: Sendable, Equatable {
         }
         let serials = Set(revoked.map(\.serial))
         let horizon = now - 365 * 86_400
-        issued.removeAll { serials.contains($0.serial) || $0.notAfter < horizon && !$0.hasCaKeys }
+        // A connection outlasts its certificate, and only the revocation of that one ends it. One with a password ends with its user.
+        let active = Set(credentials.filter { $0.notAfter >= horizon && $0.passwordHash.isEmpty }.map { [$0.owner, $0.connector] })
+        issued.removeAll {
+            serials.contains($0.serial) || $0.notAfter < horizon && !$0.hasCaKeys && !active.contains([$0.owner, $0.connector])
+        }
         let holders = Set((exposedCAs + formerHolders).map(\.holder))
-        revoked.removeAll { $0.notAfter < horizon && !$0.hasCaKeys && $0.operatorName.map(holders.contains) != true }
+        revoked.removeAll {
+            let end = $0.application == nil ? $0.notAfter : max($0.notAfter, $0.revoked)
+            return end < horizon && !$0.hasCaKeys && $0.operatorName.map(holders.contains) != true
+        }
     }
 
     /// Takes over who is trusted, and which files are outdated, from a newer record that only a backup target has kept.
