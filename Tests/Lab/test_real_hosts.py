@@ -296,7 +296,7 @@ def test_the_last_member_that_a_connector_reaches_is_not_removed_unasked(site, o
     host = site.extra
     host.put(options.covey, "/srv/covey", mode=0o755)
     sh(host, "mount --bind /opt /opt; mount -o remount,bind,noexec /opt")
-    assert "is mounted noexec" in sh(host, f"/srv/covey connect app {site.hosts[0].address} 2>&1; umount /opt")
+    assert "is mounted noexec" in sh(host, f"/srv/covey connect app {site.hosts[0].address} 2>&1 || true; umount /opt")
     done = host.run(["/srv/covey", "connect", "app", site.hosts[0].address])
     site.edit("spec:\n", "spec:\n" + done.stderr[done.stderr.index("  applications:"):])
     site.run("covey apply")

@@ -48,9 +48,9 @@ struct ConnectorUnit {
 
     /// A connector that needs no change keeps running, and so keeps its connections.
     func install(_ state: AgentPB.ConnectorState, isChanged: Bool) throws {
+        try installBinary()
         if SystemAccount.ids(user) == nil { try Self.run("systemd-sysusers", "--inline", "u \(user) - \"Covey connector\"") }
         guard let owner = SystemAccount.ids(user) else { throw OperationError(text: "the user \(user) could not be created") }
-        try installBinary()
         let text = Array(UnitFiles.connector(of: application, user: user, binary: Self.binary, directory: directory.path).utf8)
         if try isChanged || FileSystem.readIfExists(path) != text || !runsInstalledBinary() {
             if try FileSystem.exists(path) { try Self.run("systemctl", "stop", name) }
