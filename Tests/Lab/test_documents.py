@@ -8,6 +8,7 @@ from drills.cluster import UNIT
 from drills.fleet import AGENT
 from drills.shell import LAB_SETTINGS, blocks, inline_code, leftovers, sections
 from drills.suites import README, TUTORIAL, runs_on
+from drills.transcripts import write_recording
 from systemdlab.processes import until
 
 UID = re.compile(r"(?<=uid: )[^,}\s]+")
@@ -23,8 +24,10 @@ def expect_kv2_replaced(fleet):
 
 
 @runs_on(README)
-def test_the_main_uses_in_the_readme(testbed, shell):
+def test_the_main_uses_in_the_readme(testbed, shell, options):
+    """Also makes the README's recording."""
     fleet, readme = testbed.cluster, sections(shell.read("README.md"))
+    shell.history.clear()
     started_at = time.monotonic()
     shell.run_blocks(readme["Bootstrap three hosts"])
     print(f"from bare hosts to a cluster in {time.monotonic() - started_at:.1f} s")
@@ -44,7 +47,10 @@ def test_the_main_uses_in_the_readme(testbed, shell):
         pattern = pattern.replace("leader", r"(leader|follower, leader kv\d)")
         until(
             lambda: re.search(pattern, fleet.hosts[0].text("sh", "-c", command)), 40, f"`{command}` does not print: {line}", pause=0.5)
+        excerpt = f"{command} | grep Status:"
+        shell.history.append(("kv1#", excerpt, fleet.hosts[0].text("sh", "-c", excerpt)))
     assert " HEALTHY " in shell.run(inline_code(health, "covey status"))
+    write_recording(fleet, shell.history, f"{options.transcripts}/readme.svg")
 
     # On a member's host and in any directory, commands need no arguments.
     assert " HEALTHY " in shell.run("(cd / && covey status)")

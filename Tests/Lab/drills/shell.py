@@ -24,6 +24,8 @@ class OperatorShell:
         self.fleet, self.bin, self.keys = fleet, fleet.directory / "bin", fleet.directory / "ssh"
         # A command that the shell runs in, and whether `covey status` first waits for a healthy cluster.
         self.wrapper, self.waits_for_health = [], True
+        # The prompt, command and output of each command that has had its expected result.
+        self.history = []
         for directory in (self.bin, self.keys):
             directory.mkdir()
         run([Path(ROOT, "Units/package/tarball"), fleet.binary, fleet.directory])
@@ -90,6 +92,7 @@ class OperatorShell:
             # A person would confirm the plan on the terminal.
             return done.stdout + self.run(command.split("#")[0] + " --yes")
         assert done.returncode == status, f"$ {command}\n{done.stdout}"
+        self.history.append(("$", " ".join(command.split("#")[0].split()), done.stdout))
         return done.stdout
 
     def run_blocks(self, text):

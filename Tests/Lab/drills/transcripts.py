@@ -1,7 +1,9 @@
 """Writes the pages in docs/transcripts. Timestamps are shifted to noon of a fixed day, so that different runs can be compared."""
 
+import html
 import json
 import re
+import textwrap
 from pathlib import Path
 
 
@@ -36,6 +38,31 @@ class Page:
         self.directory.mkdir(parents=True, exist_ok=True)
         text = normalize("".join(self.parts), self.fleet)
         (self.directory / f"{name}.md").write_text(text)
+
+
+def write_recording(fleet, history, path):
+    """Writes an SVG image of a terminal that plays the commands back. Its pace suits a reader; the timestamps show the real one."""
+    columns, rows, line_height = 124, 26, 17
+    text = normalize("".join(f"\0{prompt} {command}\n{output.rstrip()}\n\n" for prompt, command, output in history), fleet)
+    text = re.sub(r"(AGE-SECRET-KEY-1)\w+", r"\1...", text).replace("\n\n\n", "\n\n")
+    lines = [part for line in text.splitlines() for part in textwrap.wrap(line, columns, subsequent_indent="    ") or [""]]
+    elements, frames, seconds = [], [], 0
+    for number, line in enumerate(lines, start=1):
+        is_command = line.startswith("\0")
+        style = " fill='#7ee787' font-weight='bold'" if is_command else ""
+        elements.append(f"<text x='12' y='{number * line_height}'{style}>{html.escape(line.removeprefix(chr(0)))}</text>")
+        frames.append((seconds, f"transform: translateY({(rows - number) * line_height}px)"))
+        seconds += 1.5 if is_command else 0.15 if line else 2.5
+    seconds += 3
+    keyframes = "\n".join(f"{100 * start / seconds:.2f}% {{ {shift} }}" for start, shift in [*frames, (seconds, frames[-1][1])])
+    width, height = round(columns * 7.85) + 24, rows * line_height + 6
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).write_text("\n".join([
+        f"<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {width} {height}' font-family='monospace' font-size='13'>",
+        f"<style>\ntext {{ white-space: pre }}\ng {{ {frames[-1][1]}; animation: play {seconds:.0f}s step-end infinite }}",
+        f"@media (prefers-reduced-motion) {{ g {{ animation: none }} }}\n@keyframes play {{\n{keyframes}\n}}\n</style>",
+        f"<rect width='{width}' height='{height}' rx='6' fill='#0d1117'/>",
+        "<g fill='#e6edf3' xml:space='preserve'>", *elements, "</g>\n</svg>\n"]))
 
 
 def normalize(text, fleet):
