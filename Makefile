@@ -34,7 +34,7 @@ RELEASE := $(RELEASE_BUILD) --pkg-config-path .build/link -Xlinker $(LINK_OBJECT
 PYTEST := .deps/venv/bin/pytest
 export SWIFT_BACKTRACE ?= enable=no
 
-.PHONY: help deps test-deps build link-inputs release release-arm64 tools up check test qualify reference-deployment previous-release bench bench-faults simulate simulate-coverage opsim simulate-operations simulate-operations-coverage attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
+.PHONY: help deps test-deps build link-inputs release release-arm64 tools up check test qualify reference-deployment previous-release bench bench-managed bench-faults simulate simulate-coverage opsim simulate-operations simulate-operations-coverage attack fuzz soak sanitize drill drill-upgrade transcripts units lint format proto package image dist kubernetes docs reference clean
 
 help:
 	@grep -E '^[-a-z0-9]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 21
@@ -130,10 +130,14 @@ reference-deployment: test-deps release ## run a cluster with Kubernetes, Patron
 bench: deps $(LINK_OBJECT) ## benchmark Covey and etcd in the same run: make bench CASE='put range'
 	$(RELEASE) --product covey
 	$(RELEASE) --product covey-bench
-	.build/release/covey-bench --write docs/PERFORMANCE.md $(CASE)
+	.build/release/covey-bench $(CASE)
 
-bench-faults: test-deps release ## compare Covey and etcd with one sick member (root): make bench-faults ONLY=wal ETCD37=BINARY
-	$(PYTEST) -qs Tests/Integration/test_sick_members.py --tier=all --compare-etcd $(if $(ETCD37),--etcd37='$(ETCD37)') \
+bench-managed: test-deps release ## compare a managed cluster with etcd (root, 15 minutes): make bench-managed ETCD36=BINARY
+	$(RELEASE) --product covey-bench
+	$(PYTEST) -qs Tests/Integration/bench_managed.py $(if $(ETCD36),--etcd36='$(ETCD36)')
+
+bench-faults: test-deps release ## compare Covey and etcd with one sick member (root): make bench-faults ONLY=wal ETCD36=BINARY
+	$(PYTEST) -qs Tests/Integration/test_sick_members.py --tier=all --compare-etcd $(if $(ETCD36),--etcd36='$(ETCD36)') \
 		-k 'healthy_members $(if $(ONLY),and ($(ONLY)))'
 
 simulate: tools ## simulate clusters with faults: make simulate SEEDS=1..20000
@@ -216,7 +220,7 @@ drill-upgrade: test-deps package previous-release ## upgrade from the newest rel
 	$(PYTEST) -sv Tests/Lab/test_previous_release.py --tier=all --previous-release=.build/previous/selected
 
 transcripts: test-deps package ## regenerate docs/transcripts from a drill on real hosts
-	$(PYTEST) -xv Tests/Lab --tier=all -k transcripts --transcripts=docs/transcripts
+	$(PYTEST) -xv Tests/Lab --tier=all -k 'transcripts or main_uses' --transcripts=docs/transcripts
 
 # Only files that have changed since the last successful run are checked. swift-format opens all its arguments at once, so they are
 # passed in batches that fit the usual limit of 1,024 descriptors.

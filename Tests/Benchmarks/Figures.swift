@@ -40,41 +40,21 @@ struct ComparisonRow {
 }
 
 final class BenchReport {
-    private var rows: [(title: String, figures: [ComparisonRow])] = []
-    private var notes: [String] = []
+    private var hasHeading = false
     private let etcd: String
 
     init(etcd: String) { self.etcd = etcd }
 
     func add(_ title: String, _ figures: [ComparisonRow]) {
-        if rows.isEmpty {
-            print(BenchReport.line(["", "", "covey", etcd, "x", "target"]))
-        }
-        rows.append((title, figures))
+        if !hasHeading { print(BenchReport.line(["", "", "covey", etcd, "x", "target"])) }
+        hasHeading = true
         print(title)
         for figure in figures { print(BenchReport.line(["  " + figure.name] + BenchReport.cells(figure))) }
         // Needed when the output goes to a file or a pipe.
         fflush(nil)
     }
 
-    func note(_ text: String) {
-        notes.append(text)
-        print("  (\(text))")
-    }
-
-    /// The table, machine and notes in Markdown.
-    func markdown(_ command: String) -> String {
-        var text = "\(BenchReport.machine)  \nCommand: `\(command)`. Ratios say how many times better Covey is.\n\n"
-        text += "| | unit | Covey | \(etcd) | ratio | target |\n|---|---|---:|---:|---:|---:|\n"
-        for (title, figures) in rows {
-            text += "| **\(title)** | | | | | |\n"
-            for figure in figures {
-                text += "| \(figure.name) | " + BenchReport.cells(figure).joined(separator: " | ") + " |\n"
-            }
-        }
-        if !notes.isEmpty { text += "\n" + notes.map { "- \($0)\n" }.joined() }
-        return text
-    }
+    func note(_ text: String) { print("  (\(text))") }
 
     private static func cells(_ figure: ComparisonRow) -> [String] {
         let digits = min(figure.ours, figure.theirs) < 10 ? 2 : min(figure.ours, figure.theirs) < 1000 ? 1 : 0
@@ -90,22 +70,6 @@ final class BenchReport {
         let widths = [44, 10, 12, 12, 8, 8]
         return zip(cells, widths).enumerated()
             .map { $0 < 2 ? $1.0 + spaces($1.1 - $1.0.count) : spaces($1.1 - $1.0.count) + $1.0 }.joined()
-    }
-
-    static var machine: String {
-        var model = ""
-        for line in contents("/proc/cpuinfo").split(separator: "\n") where line.hasPrefix("model name") {
-            model = String(line.drop { $0 != ":" }.dropFirst(2))
-            break
-        }
-        var memory = 0.0
-        for line in contents("/proc/meminfo").split(separator: "\n") where line.hasPrefix("MemTotal:") {
-            memory = (Double(line.split(separator: " ")[1]) ?? 0) / 1_048_576
-        }
-        let kernel = contents("/proc/sys/kernel/osrelease").split(separator: "\n").first ?? ""
-        let load = contents("/proc/loadavg").split(separator: " ").first ?? ""
-        return "Machine: \(sysconf(Int32(_SC_NPROCESSORS_ONLN))) x \(model), \(fixed(memory, 0)) GiB, Linux \(kernel), "
-            + "load average \(load) at the end."
     }
 }
 

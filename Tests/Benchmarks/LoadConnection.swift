@@ -307,12 +307,12 @@ struct LoadMethod {
         unsafe Int32(input[at] & 0x7f) << 24 | Int32(input[at + 1]) << 16 | Int32(input[at + 2]) << 8 | Int32(input[at + 3])
     }
 
-    static func connect(_ port: Int) -> Int32? {
+    static func connect(_ port: Int, host: String = "127.0.0.1") -> Int32? {
         let descriptor = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
         var address = sockaddr_in()
         address.sin_family = sa_family_t(AF_INET)
         address.sin_port = in_port_t(port).bigEndian
-        address.sin_addr.s_addr = UInt32(0x7f00_0001).bigEndian
+        guard unsafe inet_pton(AF_INET, host, &address.sin_addr) == 1 else { fail("\(host) is not an IPv4 address") }
         let result = unsafe withUnsafePointer(to: &address) {
             unsafe $0.withMemoryRebound(to: sockaddr.self, capacity: 1) {
                 unsafe Glibc.connect(descriptor, $0, socklen_t(MemoryLayout<sockaddr_in>.size))

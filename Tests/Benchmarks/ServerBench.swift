@@ -16,20 +16,18 @@ struct BenchOptions {
     var port = 23_100
     var covey = ExternalTools.root + "/.build/release/covey"
     var etcd = ExternalTools.etcd35.map { $0 + "/etcd" }
-    var write: String?
     /// Only generate load, against a server that is already running.
     var attached = false
     var calls: Int?
     var cases: [String] = []
 
     static let usage = """
-        usage: covey-bench [--rounds N] [--seconds N] [--keys N] [--port N] [--covey BINARY] [--etcd BINARY] [--write FILE] [CASE...]
+        usage: covey-bench [--rounds N] [--seconds N] [--keys N] [--port N] [--covey BINARY] [--etcd BINARY] [CASE...]
                covey-bench --attach PORT [--calls N] ... CASE: only the load, for a server under a profiler
                covey-bench mvcc [KEYS] | state [ENTRIES] | storage [DIRECTORY] | kubernetes [--help]
         A case is one of: \(BenchCase.allCases.map(\.rawValue).joined(separator: " "))
         or a prefix of several ("put", "range"); none means all but \(BenchCase.largeStore.rawValue), which takes a quarter of
-        an hour. --write puts the table into FILE, between the lines
-        <!-- bench:begin --> and <!-- bench:end -->. Ports N to N + 33 must be free.
+        an hour. Ports N to N + 33 must be free.
         """
 
     init?(_ arguments: [String]) {
@@ -58,9 +56,6 @@ struct BenchOptions {
             case "--etcd":
                 guard let program = rest.popFirst() else { return nil }
                 etcd = program
-            case "--write":
-                guard let file = rest.popFirst() else { return nil }
-                write = file
             default:
                 guard BenchCase.allCases.contains(where: { $0.matches(by: argument) }) else { return nil }
                 cases.append(argument)
@@ -141,7 +136,6 @@ enum ServerBench {
         if BenchCase.ofClusters.contains(where: options.wants) {
             ClusterBench(options: options, etcd: etcd, directory: directory, report: report).run()
         }
-        if let file = options.write { write(report.markdown((["covey-bench"] + arguments).joined(separator: " ")), into: file) }
     }
 
     /// Parses "etcd Version: 3.5.1". Nil if the path is not an etcd binary.
@@ -155,30 +149,5 @@ enum ServerBench {
         var template = Array("/var/tmp/covey-bench.XXXXXX".utf8CString)
         guard unsafe mkdtemp(&template) != nil else { fail("mkdtemp: errno \(errno)") }
         return String(decoding: template.dropLast().map { UInt8(bitPattern: $0) }, as: UTF8.self)
-    }
-
-    static func write(_ table: String, into file: String, section: String = "bench") {
-        let text = contents(file)
-        let (begin, end) = ("<!-- \(section):begin -->\n", "<!-- \(section):end -->")
-        guard let head = text.range(of: begin), let tail = text.range(of: end), head.upperBound <= tail.lowerBound else {
-            print("covey-bench: \(file) has no lines \(begin.dropLast()) and \(end)")
-            exit(1)
-        }
-        let whole = Array((text[..<head.upperBound] + table + text[tail.lowerBound...]).utf8)
-        let descriptor = unsafe open(file, O_WRONLY | O_TRUNC)
-        let count = unsafe Glibc.write(descriptor, whole, whole.count)
-        close(descriptor)
-        if count != whole.count { print("covey-bench: cannot write \(file): errno \(errno)") }
-    }
-}
-
-extension String {
-    fileprivate func range(of other: String) -> Range<Index>? {
-        var rest = self[...]
-        while !rest.isEmpty {
-            if rest.hasPrefix(other) { return rest.startIndex..<rest.index(rest.startIndex, offsetBy: other.count) }
-            rest = rest.dropFirst()
-        }
-        return nil
     }
 }

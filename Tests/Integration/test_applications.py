@@ -201,7 +201,7 @@ def test_no_write_fails_while_members_are_replaced_and_restarted(env, directory)
 
 @long
 def test_a_large_store_is_served_through_a_replacement_and_a_restart(env, directory):
-    """With -s, it prints the figures in docs/PERFORMANCE.md."""
+    """With -s, it prints the connector's cost and the longest write."""
     cluster = Deployment(env, directory, auth=AUTHENTICATION)
     cluster.operator.configure(storage="{maxFsyncP99: 1s, quota: 1GiB}")
     cluster.bootstrap()

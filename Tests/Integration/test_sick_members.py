@@ -210,7 +210,7 @@ def test_clients_of_healthy_members_are_served(scenario, fault, role):
         # A leader without CPU keeps its role, so calls stay slow (docs/PERFORMANCE.md).
         return clients.expect_progress() if (fault, role) == ("starved_cpu", "leader") else clients.expect_recovery()
     row = "\n%-12s %-9s" % (fault, role)
-    for kind in ("covey", "etcd37" if scenario.options.etcd37 else "etcd35"):
+    for kind in ("covey", "etcd36" if scenario.options.etcd36 else "etcd35"):
         clients = strike(scenario, kind, fault, role)
         threading.Event().wait(scenario.seconds or 15)
         row += "  %s: disturbed for %4.1f s, %2d errors" % (kind, *clients.stop())

@@ -3,6 +3,7 @@
 import Glibc
 import Primitives
 import Protobuf
+import TLS
 
 final class APIServers {
     private enum Call {
@@ -33,7 +34,8 @@ final class APIServers {
     private(set) var outstanding = 0
     private(set) var revision: Int64 = 0
 
-    private let ports: [Int]
+    private let endpoints: [StorageEndpoint]
+    private let tls: TLSContext?
     private let corpus: ObjectCorpus
     private let clients: [Client]
     private var polls: [pollfd]
@@ -50,8 +52,9 @@ final class APIServers {
     private var key: Bytes = []
     private var value: Bytes = []
 
-    init(ports: [Int], corpus: ObjectCorpus, slots: Int) {
-        self.ports = ports
+    init(endpoints: [StorageEndpoint], tls: TLSContext?, corpus: ObjectCorpus, slots: Int) {
+        self.endpoints = endpoints
+        self.tls = tls
         self.corpus = corpus
         clients = KubernetesResource.allCases.flatMap { resource in (0..<Self.count).map { Client(resource: resource, endpoint: $0) } }
         polls = clients.map { _ in pollfd() }
@@ -64,7 +67,7 @@ final class APIServers {
     /// Grants the lease for events, with Kubernetes' default TTL, and reconnects with watches. No write may be outstanding.
     func startWatches(expectedWrites: Int) {
         guard let lease: LeaseGrantResponse = call(.leaseGrant, LeaseGrantRequest(ttl: 3660)),
-            let read: RangeResponse = call(.range, RangeRequest(key: [0])), let header = read.header
+            let read: RangeResponse = call(.range, RangeRequest(key: Bytes("/registry/health".utf8))), let header = read.header
         else { fail("the cluster does not grant a lease or serve a read") }
         (eventLease, revision, watchStart) = (lease.id, header.revision, header.revision)
         responseTimes.reserveCapacity(expectedWrites)
@@ -140,7 +143,7 @@ final class APIServers {
     private func connect(_ client: Client) {
         guard monotonic() >= client.nextConnect else { return }
         client.nextConnect = monotonic() + Self.reconnectNanoseconds
-        client.connection = StorageConnection(port: ports[client.endpoint % ports.count])
+        client.connection = StorageConnection(endpoints[client.endpoint % endpoints.count], tls: tls)
         if client.connection == nil { client.endpoint += 1 }
         guard watchStart != nil else { return }
         let prefix = Bytes(client.resource.prefix.utf8)

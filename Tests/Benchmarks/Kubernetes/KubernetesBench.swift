@@ -42,9 +42,9 @@ struct KubernetesBench {
             exit(2)
         }
         let bench = KubernetesBench(options: options, corpus: ObjectCorpus(directory: options.corpus))
-        guard let nodes = options.nodes else { return bench.search(command: (["covey-bench"] + arguments).joined(separator: " ")) }
+        guard let nodes = options.nodes else { return bench.search() }
         if options.isAttached {
-            _ = bench.load(nodes: nodes, ports: options.endpointPorts, pids: options.pids)
+            _ = bench.load(nodes: nodes, endpoints: options.endpoints, pids: options.pids)
             if let directory = options.dataDirectory { print(DiskUsage(directory: directory).summary) }
         } else {
             let sizes = bench.servers.map { bench.run($0, nodes: nodes).disk.store }
@@ -70,7 +70,7 @@ struct KubernetesBench {
         cluster.start()
         let pids = cluster.members.compactMap(\.pid)
         printNow("\(server.name), \(nodes) nodes (pids \(pids.map(String.init).joined(separator: ",")), data in \(directory))")
-        let result = load(nodes: nodes, ports: cluster.ports, pids: pids)
+        let result = load(nodes: nodes, endpoints: cluster.ports.map { StorageEndpoint(port: $0) }, pids: pids)
         // For a comparison of sizes, a clean shutdown commits all objects to the store.
         for member in cluster.members { member.stop(result == nil ? SIGTERM : SIGKILL) }
         let disk = DiskUsage(directory: cluster.members[0].directory)
@@ -79,8 +79,8 @@ struct KubernetesBench {
     }
 
     /// Nil if the options only ask for the preload.
-    private func load(nodes: Int, ports: [Int], pids: [Int32]) -> WorkloadResult? {
-        let run = WorkloadRun(options: options, corpus: corpus, nodes: nodes, ports: ports)
+    private func load(nodes: Int, endpoints: [StorageEndpoint], pids: [Int32]) -> WorkloadResult? {
+        let run = WorkloadRun(options: options, corpus: corpus, nodes: nodes, endpoints: endpoints)
         run.preload()
         let result = options.seconds > 0 ? run.measure(pids: pids, abortsEarly: options.nodes == nil) : nil
         if let result { printNow(result.summary) }
@@ -90,7 +90,7 @@ struct KubernetesBench {
         return result
     }
 
-    private func search(command: String) {
+    private func search() {
         let servers = servers
         var series = servers.map { SearchSeries(name: $0.name) }
         // The servers alternate, so that other load on the machine affects both.
@@ -102,14 +102,10 @@ struct KubernetesBench {
             }
         }
         let title = "Kubernetes workload, \(options.members == 1 ? "one member" : "three members"), \(options.seconds) s per run"
-        let path = options.plot ?? (options.write.map(FileSystem.parent) ?? ".") + "/kubernetes.svg"
         let report = SearchReport(title: title, series: series)
-        printNow("\n\(report.table)\nPlot: \(path)")
-        do { try FileSystem.writeUnsynced(Array(report.plot.utf8), to: path, mode: 0o644) } catch {
+        printNow("\n\(report.table)\nPlot: \(options.plot)")
+        do { try FileSystem.writeUnsynced(Array(report.plot.utf8), to: options.plot, mode: 0o644) } catch {
             fail("cannot write the plot: \(error)")
-        }
-        if let file = options.write {
-            ServerBench.write("\(BenchReport.machine)  \nCommand: `\(command)`.\n\n\(report.table)", into: file, section: "kubernetes")
         }
     }
 

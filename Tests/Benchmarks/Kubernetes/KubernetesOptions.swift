@@ -1,3 +1,4 @@
+import TLS
 import TestSupport
 
 struct KubernetesOptions {
@@ -17,13 +18,13 @@ struct KubernetesOptions {
           --members 1|3, --only covey|etcd, --covey BINARY, --etcd BINARY
           --covey-flag FLAG    pass a flag to Covey; can be repeated
           --port N             the first of nine free ports (23100)
-        A running cluster, without TLS or authentication:
+        A running cluster:
+          --cacert FILE, --cert FILE, --key FILE     connect with TLS; with authentication, as the certificate's user
           --pids PID,...       the members whose CPU time, memory and disk writes are measured
           --data-dir PATH      the data directory whose size is reported
         The search:
           --from N, --to N     the first and the highest node count (10000, 160000)
-          --plot FILE          the SVG plot (kubernetes.svg, next to the file of --write or in the current directory)
-          --write FILE         put the table between the lines <!-- kubernetes:begin --> and <!-- kubernetes:end -->
+          --plot FILE          the SVG plot (kubernetes.svg)
         """
 
     var nodes: Int?
@@ -39,15 +40,22 @@ struct KubernetesOptions {
     var etcd = ExternalTools.etcd35.map { $0 + "/etcd" }
     var coveyFlags: [String] = []
     var port = 23_100
-    var endpointPorts: [Int] = []
+    var endpoints: [StorageEndpoint] = []
+    private var tlsFiles: [String: String] = [:]
     var pids: [Int32] = []
     var dataDirectory: String?
     var firstNodes = 10_000
     var nodesMax = 160_000
-    var plot: String?
-    var write: String?
+    var plot = "kubernetes.svg"
 
-    var isAttached: Bool { !endpointPorts.isEmpty }
+    var isAttached: Bool { !endpoints.isEmpty }
+
+    var tls: TLSContext? {
+        guard let ca = tlsFiles["--cacert"] else { return nil }
+        do {
+            return try TLSContext(.client(trustedCA: ca, certificate: tlsFiles["--cert"] ?? "", key: tlsFiles["--key"] ?? ""))
+        } catch { fail("\(error)") }
+    }
 
     init?(_ arguments: [String]) {
         var rest = arguments[...]
@@ -55,7 +63,8 @@ struct KubernetesOptions {
             if option == "kubernetes" { continue }
             guard let value = rest.popFirst(), set(option, to: value) else { return nil }
         }
-        guard nodes != nil || (!isAttached && seconds > 0), isAttached || (pids.isEmpty && dataDirectory == nil) else { return nil }
+        guard isAttached || (pids.isEmpty && dataDirectory == nil && tlsFiles.isEmpty) else { return nil }
+        guard nodes != nil || (!isAttached && seconds > 0) else { return nil }
     }
 
     private mutating func set(_ option: String, to value: String) -> Bool {
@@ -76,8 +85,8 @@ struct KubernetesOptions {
         case ("--etcd", _): etcd = value
         case ("--covey-flag", _): coveyFlags.append(value)
         case ("--data-dir", _): dataDirectory = value
+        case ("--cacert", _), ("--cert", _), ("--key", _): tlsFiles[option] = value
         case ("--plot", _): plot = value
-        case ("--write", _): write = value
         case ("--fill", _):
             guard let gigabytes = Double(value), (0..<1e6).contains(gigabytes) else { return false }
             fillGigabytes = gigabytes
@@ -86,9 +95,9 @@ struct KubernetesOptions {
             return pids.count == list.count
         case ("--endpoints", _):
             for endpoint in list {
-                let prefix = ["http://127.0.0.1:", "127.0.0.1:"].first { endpoint.hasPrefix($0) } ?? ""
-                guard let port = UInt16(endpoint.dropFirst(prefix.count)) else { return false }
-                endpointPorts.append(Int(port))
+                let parts = (endpoint.split(separator: "/").last ?? "").split(separator: ":")
+                guard parts.count == 2, let port = UInt16(parts[1]) else { return false }
+                endpoints.append(StorageEndpoint(host: String(parts[0]), port: Int(port)))
             }
             return isAttached
         default: return false

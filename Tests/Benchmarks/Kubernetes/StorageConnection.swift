@@ -3,6 +3,12 @@
 
 import Glibc
 import Primitives
+import TLS
+
+struct StorageEndpoint {
+    var host = "127.0.0.1"
+    var port: Int
+}
 
 enum StorageMethod: String {
     case txn = "KV/Txn", range = "KV/Range", compact = "KV/Compact", watch = "Watch/Watch"
@@ -26,6 +32,10 @@ final class StorageConnection<Call> {
     /// What the watch has received, for the caller to remove.
     var watchItems: [WatchScanner.Item] = []
 
+    private let tls: TLSSession?
+    /// With TLS: what waits for the socket, and what was last decrypted.
+    private var encrypted: Bytes = []
+    private var decrypted: Bytes = []
     private var calls: [Int: (call: Call, response: Bytes)] = [:]
     private var lastStream = -1
     private var watchStream: Int?
@@ -41,9 +51,11 @@ final class StorageConnection<Call> {
     /// The paths in the peer's HPACK table, newest first. The three other fields follow them.
     private var indexedMethods: [StorageMethod] = []
 
-    init?(port: Int) {
-        guard let descriptor = LoadConnection.connect(port) else { return nil }
+    init?(_ endpoint: StorageEndpoint, tls context: TLSContext?) {
+        guard let descriptor = LoadConnection.connect(endpoint.port, host: endpoint.host) else { return nil }
         self.descriptor = descriptor
+        tls = context?.makeClientSession(host: endpoint.host)
+        tls?.start(cipher: &encrypted)
         appendHeader(.settings, length: 6)
         append(4, width: 2)  // SETTINGS_INITIAL_WINDOW_SIZE
         append(Self.receiveWindow, width: 4)
@@ -52,8 +64,8 @@ final class StorageConnection<Call> {
 
     deinit { close(descriptor) }
 
-    var acceptsCall: Bool { framed == request.count && output.count < 1 << 17 && !isBroken }
-    var wantsToWrite: Bool { !output.isEmpty }
+    var acceptsCall: Bool { framed == request.count && output.count + encrypted.count < 1 << 17 && !isBroken }
+    var wantsToWrite: Bool { !encrypted.isEmpty || !output.isEmpty && tls?.isEstablished != false }
 
     /// Starts a call, or the watch if `call` is nil. `encode` appends the request message.
     func start(_ method: StorageMethod, _ call: Call?, encode: (inout Bytes) -> Void) {
@@ -72,19 +84,42 @@ final class StorageConnection<Call> {
 
     func flush() {
         guard wantsToWrite else { return }
-        let count = unsafe send(descriptor, output, output.count, Int32(MSG_NOSIGNAL))
-        if count >= 0 { output.removeSubrange(..<count) } else if errno != EAGAIN && errno != EINTR { abandon() }
+        guard let tls else { return send(&output) }
+        if tls.isEstablished {
+            let plain = output
+            output = []
+            guard tls.encrypt(plain.rawSpan, cipher: &encrypted) else { return abandon() }
+        }
+        send(&encrypted)
+    }
+
+    private func send(_ bytes: inout Bytes) {
+        let count = unsafe Glibc.send(descriptor, bytes, bytes.count, Int32(MSG_NOSIGNAL))
+        if count >= 0 { bytes.removeSubrange(..<count) } else if errno != EAGAIN && errno != EINTR { abandon() }
+    }
+
+    /// Replaces the `count` bytes after `filled` with their plaintext, and returns its length.
+    private func decrypt(_ count: Int, with tls: TLSSession) -> Int {
+        decrypted.removeAll(keepingCapacity: true)
+        do {
+            let bytes = input
+            if !tls.receive(bytes.rawSpan.extracting(filled..<filled + count), plain: &decrypted, cipher: &encrypted) { abandon() }
+        }
+        if let failure = tls.reason { fail("TLS: \(failure)") }
+        input.replaceSubrange(filled..<filled + decrypted.count, with: decrypted)
+        return decrypted.count
     }
 
     /// Reads once, and returns whether more input may be waiting.
     func read() -> Bool {
-        let (start, room) = (filled, input.count - filled)
+        // The bytes may complete a TLS record that began in an earlier read.
+        let (start, room) = (filled, input.count - filled - Self.frameBytesMax)
         let count = unsafe input.withUnsafeMutableBytes { unsafe recv(descriptor, $0.baseAddress! + start, room, 0) }
         guard count > 0 else {
             if count == 0 || (errno != EAGAIN && errno != EINTR) { abandon() }
             return false
         }
-        filled += count
+        filled += tls.map { decrypt(count, with: $0) } ?? count
         var offset = 0
         while filled - offset >= 9, case let end = offset + 9 + number(at: offset, width: 3), end <= filled {
             if let frame = Frame(rawValue: input[offset + 3]) {

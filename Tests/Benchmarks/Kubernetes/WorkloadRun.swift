@@ -70,10 +70,10 @@ struct WorkloadRun {
     private let apiServers: APIServers
     private let extraPods: Int
 
-    init(options: KubernetesOptions, corpus: ObjectCorpus, nodes: Int, ports: [Int]) {
+    init(options: KubernetesOptions, corpus: ObjectCorpus, nodes: Int, endpoints: [StorageEndpoint]) {
         self.options = options
         model = WorkloadModel(nodes: nodes, podsPerNode: options.podsPerNode, runID: options.isAttached ? .random(in: 0 ... .max) : 1 << 32)
-        apiServers = APIServers(ports: ports, corpus: corpus, slots: model.slots)
+        apiServers = APIServers(endpoints: endpoints, tls: options.tls, corpus: corpus, slots: model.slots)
         extraPods = Int(options.fillGigabytes * 1e9) / corpus.meanSize(of: .pods)
     }
 
