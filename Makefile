@@ -134,7 +134,7 @@ bench: deps $(LINK_OBJECT) ## benchmark Covey and etcd in the same run: make ben
 
 bench-managed: test-deps release ## compare a managed cluster with etcd (root, 15 minutes): make bench-managed ETCD36=BINARY
 	$(RELEASE) --product covey-bench
-	$(PYTEST) -qs Tests/Integration/bench_managed.py $(if $(ETCD36),--etcd36='$(ETCD36)')
+	$(PYTEST) -qs -o python_functions=bench_ Tests/Integration/bench_managed.py $(if $(ETCD36),--etcd36='$(ETCD36)')
 
 bench-faults: test-deps release ## compare Covey and etcd with one sick member (root): make bench-faults ONLY=wal ETCD36=BINARY
 	$(PYTEST) -qs Tests/Integration/test_sick_members.py --tier=all --compare-etcd $(if $(ETCD36),--etcd36='$(ETCD36)') \

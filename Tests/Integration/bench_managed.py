@@ -261,7 +261,7 @@ def plot(ours, theirs, etcd):
     return "\n".join([head, f"<rect width='860' height='{y + 16}' fill='white'/>", title, *grid, *elements, "</svg>\n"])
 
 
-def test_compare(env, directory):
+def bench_managed_cluster(env, directory):
     results, kind = [], "etcd36" if "etcd36" in env.commands else "etcd35"
     for one in ("covey", kind):
         results.append(Measured(env, f"{directory}/{one}", one).run())
