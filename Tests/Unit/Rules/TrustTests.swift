@@ -60,7 +60,8 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
         var record = try Fixture.record { $0.issued = [] }
         for number: Int64 in 0..<4 {
             var credential = certificate("0\(number)", of: owner)
-            (credential.notBefore, credential.notAfter) = (Fixture.now + number * year + 600, Fixture.now + (number + 1) * year)
+            credential.notBefore = Fixture.now + number * year + 600
+            credential.notAfter = Fixture.now + (number + 1) * year
             record.issued.add(credential: credential)
             record.revoke([], now: credential.notBefore)
         }
