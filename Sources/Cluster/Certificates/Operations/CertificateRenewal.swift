@@ -133,15 +133,15 @@ package struct CertificateRenewal: Procedure {
                 try await provisioner.verifyServedCertificates(host)
             }
         }
-        let removesCA = CARole.allCases.contains { role in
-            // A bundle that cannot be read has been refused by the plan.
-            guard role.settings(operation.inventory).files != nil,
-                let own = try? operation.environment.certificates?.trustedFingerprints(role)
-            else { return false }
-            return VoterBundles(role, view).digests.values.contains { !$0.allSatisfy(own.contains) }
-        }
         let warning = Phase.unlisted {
-            guard removesCA, operation.inventory.engine.binary != nil else { return }
+            guard operation.inventory.engine.binary != nil else { return }
+            let removesCA = try CARole.allCases.contains { role in
+                guard role.settings(operation.inventory).files != nil,
+                    let own = try operation.environment.certificates?.trustedFingerprints(role)
+                else { return false }
+                return VoterBundles(role, view).digests.values.contains { !$0.allSatisfy(own.contains) }
+            }
+            guard removesCA else { return }
             operation.console.log("! etcd STILL ACCEPTS the CAs that you have removed, until you run: \(Remedy.restart(host: nil))")
         }
         return trust + renewals + [
