@@ -254,6 +254,24 @@ def test_changes_that_another_host_has_recorded_are_not_taken_for_damage(env, di
 
 
 @pytest.mark.qualify("backups")
+def test_another_host_takes_over_from_a_worker_that_hangs(env, directory):
+    cluster = BackedUpCluster(env, directory)
+    first = cluster.backup_host()
+    worker = first.worker_pid()
+    os.kill(worker, signal.SIGSTOP)
+    until(lambda: set(cluster.backup_hosts()) - {first}, "no other host takes over", seconds=150)
+    cluster.wait_until_uploaded()
+    assert re.search(r"(\S+) +taking a backup", cluster.operator.covey("backup", "now", "--timeout", "2m").output)[1] != first.name
+    assert any(first.name + ": its backup worker has not reported" in reason for reason in cluster.operator.status()["reasons"])
+    os.kill(worker, signal.SIGCONT)
+    until(lambda: cluster.backup_hosts() == [first], "the first host does not continue")
+    cluster.wait_until_uploaded()
+    cluster.back_up()
+    cluster.operator.wait_until_healthy()
+    cluster.operator.covey("backup", "verify")
+
+
+@pytest.mark.qualify("backups")
 def test_a_backup_that_was_due_during_an_outage_follows_it(env, directory):
     cluster = BackedUpCluster(env, directory, schedule=(now() + datetime.timedelta(seconds=90)).strftime("%H:%M:%S"))
     report = cluster.backup_host().root / "var/lib/covey-backup/main/report.json"

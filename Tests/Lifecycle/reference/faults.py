@@ -372,8 +372,8 @@ def broken_worker_drop_in(site, host):
     """A drop-in keeps the backup worker from starting"""
     remove = add_drop_in(host, WORKER, "ExecStartPre=/bin/false")
     yield
-    refusal = site.operator.run("covey backup now", status=[3])
-    assert re.search(r"99-drill\.conf", refusal)
+    taker = re.search(r"(\S+) +taking a backup", site.operator.run("covey backup now"))[1]
+    assert taker != host.name
     remove()
 
 

@@ -301,6 +301,12 @@ private let child: BackupManifest = {
         #expect(BackupHostElection.host([member("a", isUp: false)]) == nil)
     }
 
+    @Test func `a host whose worker has failed is passed over`() {
+        let members = [member("b"), member("c"), member("a", leads: true)]
+        #expect(BackupHostElection.host(members, failedWorkers: ["b"]) == "c")
+        #expect(BackupHostElection.host(members, failedWorkers: ["b", "c"]) == "a")
+    }
+
     @Test func `a report round-trips`() throws {
         var report = BackupReport(cluster: "main", since: at("2026-12-18T14:00:00Z"), written: at("2026-12-18T14:05:00.5Z"))
         (report.isTaking, report.isEncrypted, report.phase) = (true, false, "idle")

@@ -12,7 +12,13 @@ import Primitives
 import Rules
 
 struct BackupWorkerSupervisor {
-    let machine: Machine
+    private let machine: Machine
+    private let failedWorkers: [String]
+
+    init(_ host: ManagedHost) {
+        machine = host.machine
+        failedWorkers = host.health.backupWorkers.failed
+    }
 
     /// An operation that has stopped may stay open over a weekend, and backups must not stop for that long.
     private static let holdSecondsMax: Int64 = 3600
@@ -24,7 +30,9 @@ struct BackupWorkerSupervisor {
         machine.fileErrors.reporting {
             // The report has the time since which backups are expected, which starts anew when they are configured again.
             if let inventory, inventory.backup == nil { try machine.disk.remove(machine.paths.backups + "/" + BackupRunner.reportName) }
-            if isWanted { try updateHoldFile(record.openOperation) }
+            guard isWanted else { return }
+            try updateHoldFile(record.openOperation)
+            try updateFailedWorkers()
         }
         if isWanted { machine.fileErrors.reporting { try updateCredentials(record) } }
         machine.fileErrors.reporting {
@@ -51,6 +59,14 @@ struct BackupWorkerSupervisor {
         try machine.disk.write(Array(credentials.json.text().utf8), to: new, mode: 0o600)
         try machine.chownToServer(new)
         try machine.disk.rename(new, to: paths.backupSigner)
+    }
+
+    private func updateFailedWorkers() throws {
+        let path = machine.paths.backups + "/" + BackupRunner.failedWorkersName
+        let content = Array(failedWorkers.map { $0 + "\n" }.joined().utf8)
+        guard try machine.disk.readIfExists(path) ?? [] != content else { return }
+        // Before the worker's first run there is no directory.
+        _ = try FileSystem.ifExists { () throws(SystemError) in try machine.disk.write(content, to: path, mode: 0o644) }
     }
 
     private func updateHoldFile(_ operation: AgentPB.Operation?) throws {

@@ -29,7 +29,7 @@ struct RequestBackupStep: SynchronousStep {
 
     func act() throws(AgentError) -> String {
         // After a CA rotation or an eviction, the backup must be signed with new credentials.
-        BackupWorkerSupervisor(machine: machine).update()
+        BackupWorkerSupervisor(host).update()
         let path = machine.paths.backups + "/" + BackupRunner.requestFileName
         let content = BackupRunner.Request(number: request.number, pins: request.pins).bytes
         try machine.perform { () throws(SystemError) in try machine.disk.write(content, to: path, mode: 0o644) }

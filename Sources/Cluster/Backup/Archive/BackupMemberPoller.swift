@@ -25,15 +25,17 @@ final class BackupMemberPoller: Sendable {
 
     private let client: Client
     private let host: String
+    private let failedWorkersFile: String
     private let timeline: BackupTimeline
     private let state = Mutex(State())
     let clock = ClusterRevisionClock()
     /// Members are polled one after another under load, so small differences are normal.
     private static let lagMax: UInt64 = 20_000
 
-    init(_ client: Client, host: String, _ timeline: BackupTimeline) {
+    init(_ client: Client, host: String, directory: String, _ timeline: BackupTimeline) {
         self.client = client
         self.host = host
+        failedWorkersFile = directory + "/" + BackupRunner.failedWorkersName
         self.timeline = timeline
     }
 
@@ -60,7 +62,10 @@ final class BackupMemberPoller: Sendable {
             seen.voters.append(endpoint)
             if member.name == host { seen.own = endpoint }
         }
-        seen.backupHost = BackupHostElection.host(found)
+        // Without a readable list, the election depends on the members alone.
+        let listed = bestEffort { try FileSystem.read(failedWorkersFile) } ?? []
+        let failed = Set(String(decoding: listed, as: UTF8.self).split(separator: "\n").map(String.init))
+        seen.backupHost = BackupHostElection.host(found, failedWorkers: failed.subtracting([host]))
         let now = seen
         state.withLock { $0 = now }
     }

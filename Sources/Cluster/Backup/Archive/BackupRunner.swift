@@ -20,6 +20,8 @@ package final class BackupRunner: Sendable {
     package static let requestFileName = "now"
     /// While a file with this name exists, no backup begins, because members are being changed or defragmented.
     package static let holdName = "hold"
+    /// In a file with this name, the agent lists the hosts whose workers have failed, one per line.
+    package static let failedWorkersName = "failed-workers"
     package static let reportName = "report.json"
     /// The file name prefix of local snapshot copies.
     static let copies = "snapshot-"
@@ -107,7 +109,7 @@ package final class BackupRunner: Sendable {
         self.client = client
         self.timeline = timeline
         self.log = log
-        poller = BackupMemberPoller(client, host: settings.host, timeline)
+        poller = BackupMemberPoller(client, host: settings.host, directory: settings.directory, timeline)
         rollbackDetector = RollbackDetector(client, settings, timeline)
         let ownKey = AgeIdentity.generate()
         fullBackup = FullBackup(

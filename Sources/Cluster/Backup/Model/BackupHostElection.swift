@@ -1,5 +1,5 @@
-// Elects the host that takes the cluster's backups: the first healthy follower by name, or the leader if there is none. Every host decides
-// independently from the members' status. If two hosts briefly disagree, the target gets two backups, which is harmless.
+// Elects the host that takes the cluster's backups: the first healthy follower by name, or the leader if there is none. Hosts whose workers
+// have failed are passed over. Every host decides independently. If two briefly disagree, the target gets two backups, which is harmless.
 
 package struct BackupHostElection: Equatable, Sendable {
     package struct Member: Equatable, Sendable {
@@ -15,9 +15,9 @@ package struct BackupHostElection: Equatable, Sendable {
         }
     }
 
-    /// Nil if no member is up.
-    package static func host(_ members: [Member]) -> String? {
-        let able = members.filter(\.isUp).sorted { $0.name < $1.name }
+    /// Nil if no member is up. The caller never counts itself among `failedWorkers`, so an outdated list cannot leave nobody elected.
+    package static func host(_ members: [Member], failedWorkers: Set<String> = []) -> String? {
+        let able = members.filter { $0.isUp && !failedWorkers.contains($0.name) }.sorted { $0.name < $1.name }
         return (able.first { !$0.isLeader } ?? able.first)?.name
     }
 }

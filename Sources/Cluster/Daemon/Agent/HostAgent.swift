@@ -105,7 +105,7 @@ package struct HostAgent: Sendable {
         host.enforceRecord()
         if machine.knownRecord?.membership != nil { host.server.reloadUnitsIfNeeded() }
         machine.fileErrors.reporting { try host.identity.removeOldIdentity() }
-        BackupWorkerSupervisor(machine: machine).update()
+        BackupWorkerSupervisor(host).update()
     }
 }
 

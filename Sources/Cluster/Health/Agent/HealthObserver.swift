@@ -60,6 +60,7 @@ package struct HealthObserver: Sendable {
         let unreachable = (tracker.report?.symptoms ?? []).filter { $0.code == .agentUnreachable }.compactMap(\.host)
         await agent.run { host in
             for change in changes { host.machine.emit(.finding(change)) }
+            host.health.backupWorkers = BackupWorkers(view)
             // An agent that cannot call itself is no witness.
             host.health.recordUnreachableAgents(view.agents[name] == nil ? [] : unreachable.filter { view.agents[$0] == nil })
         }

@@ -13,6 +13,8 @@ enum BackupHealthCheck: HostHealthCheck {
         guard let backupSettings = member.inventory?.backup, let report = try machine.backupReport(), report.isTaking else { return nil }
         let now = BackupTimestamp(seconds: machine.now)
 
+        // The last report of a failed worker says nothing about the backups that another host has taken since.
+        if member.backupWorkers.failed.contains(machine.name), member.backupWorkers.hasWorkingTaker { return nil }
         // A worker that has just been started may still have to replace the report of its predecessor.
         let isStale = now.seconds - report.written.seconds > BackupWorkerCheck.silenceSecondsMax
         if isStale, member.secondsWithBackups <= BackupWorkerCheck.silenceSecondsMax { return nil }
@@ -103,11 +105,13 @@ extension Machine {
         return BackupAge(report, backupSettings.schedule, now: now)
     }
 
-    /// Like `backupReport`, but a worker that is not running does not count as taking backups. Its file outlives it, for example
+    /// Like `backupReport`, but a worker that has ended or hangs does not count as taking backups. Its file outlives it, for example
     /// after the member was replaced.
     package func currentBackupReport() throws(AgentError) -> BackupReport? {
         guard var report = try perform({ try backupReport() }) else { return nil }
-        if report.isTaking { report.isTaking = try perform { try backend.isBackupWorkerRunning(cluster) } }
+        guard report.isTaking else { return report }
+        let isRunning = try perform { try backend.isBackupWorkerRunning(cluster) && backend.backupWorkerFailure(cluster) == nil }
+        report.isTaking = isRunning && now - report.written.seconds <= BackupWorkerCheck.silenceSecondsMax
         return report
     }
 

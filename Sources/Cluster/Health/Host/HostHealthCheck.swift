@@ -51,4 +51,5 @@ struct HealthCheckContext {
     var exitMessage = ""
     /// For how long this agent has seen the member run with backups configured.
     var secondsWithBackups: Int64 = 0
+    var backupWorkers = BackupWorkers()
 }

@@ -9,6 +9,8 @@ import Operations
 import Rules
 
 package final class MemberHealthMonitor {
+    /// As of this agent's last observation of the cluster.
+    package var backupWorkers = BackupWorkers()
     private var crashLoopDetector = CrashLoopDetector()
     /// What the server last said before it ended. The process that runs now knows nothing about that.
     private var exitMessage = ""
@@ -59,7 +61,7 @@ package final class MemberHealthMonitor {
         let log = inventory?.walDirectory.map { machine.paths.root + $0 } ?? data + "/member/wal"
         let member = HealthCheckContext(
             inventory: inventory, unit: unit, data: data, log: log, crashLoopDetector: crashLoopDetector, exitMessage: exitMessage,
-            secondsWithBackups: Int64((now - min(now, withBackupsSince ?? now)) / 1_000_000_000))
+            secondsWithBackups: Int64((now - min(now, withBackupsSince ?? now)) / 1_000_000_000), backupWorkers: backupWorkers)
         let found = HostHealthCheckRegistry.all.compactMap { check in
             machine.fileErrors.reporting(else: nil) { try check.evaluate(member, machine)?.check }
         }

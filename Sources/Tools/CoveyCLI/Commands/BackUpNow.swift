@@ -98,7 +98,7 @@ extension RecoveryKit {
 }
 
 extension OperatorSession {
-    /// No host takes over from a worker that fails, so the request would never be served.
+    /// A request to a worker that has failed would never be served.
     fileprivate func checkWorkers(on hosts: [String], _ view: ClusterView) throws(OperationError) {
         try coordinator.checking { try view.checkStartObstacles(on: hosts, among: HealthProblem.backupObstacles) }
     }
