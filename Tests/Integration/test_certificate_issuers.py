@@ -67,6 +67,12 @@ def create_ca(stem):
     return ca
 
 
+def signing_command(cluster, ca, options="", is_ca="FALSE"):
+    extensions = write_private(cluster.pki / is_ca, "basicConstraints=CA:%s\nextendedKeyUsage=serverAuth,clientAuth\n" % is_ca)
+    return "openssl x509 -req -CA %s -CAkey %s -days $(($2 / 86400)) -copy_extensions copy -extfile %s %s" % (
+        ca.certificate, ca.key, extensions, options)
+
+
 @pytest.mark.thorough
 def test_certificates_from_a_command(env, directory):
     cluster = IssuerDeployment(env, directory)
@@ -75,9 +81,7 @@ def test_certificates_from_a_command(env, directory):
     ca.issue(cluster.pki / "client", "/CN=root")
 
     def sign(options="", by=ca, is_ca="FALSE"):
-        extensions = write_private(cluster.pki / is_ca, "basicConstraints=CA:%s\nextendedKeyUsage=serverAuth,clientAuth\n" % is_ca)
-        return "openssl x509 -req -CA %s -CAkey %s -days $(($2 / 86400)) -copy_extensions copy -extfile %s %s" % (
-            by.certificate, by.key, extensions, options)
+        return signing_command(cluster, by, options, is_ca)
 
     def use(host, script, **settings):
         program = write_script(cluster.pki / ("sign-" + host.name), script)
@@ -140,6 +144,28 @@ def test_certificates_from_a_command(env, directory):
     cluster.wait_for_reason("the spare n4 cannot replace a member")
     use(cluster.n4, sign())
     cluster.replace_n3()
+
+
+@pytest.mark.qualify("operations-trust")
+def test_a_renewal_from_a_peer_ca_that_the_others_do_not_trust_is_reported(env, directory):
+    cluster = IssuerDeployment(env, directory)
+    ca, other = create_ca(cluster.pki / "client-ca"), create_ca(cluster.pki / "other")
+    ca.issue(cluster.pki / "client", "/CN=root")
+
+    def use(host, role, issuer, *trusted):
+        program = write_script(cluster.pki / ("sign-%s-%s" % (host.name, role)), signing_command(cluster, issuer))
+        cluster.set_issuer(host, role, type="command", command=str(program))
+        write_private(cluster.bundle(host, role), "".join(one.certificate.read_text() for one in trusted))
+
+    for host in cluster.hosts:
+        for role in ROLES:
+            use(host, role, ca, ca)
+    cluster.bootstrap()
+    use(cluster.n1, "peer", other, ca, other)
+    cluster.wait_for_reason("trust different peer CAs")
+    for host in (cluster.n2, cluster.n3):
+        use(host, "peer", ca, ca, other)
+    cluster.operator.wait_until_healthy()
 
 
 @pytest.mark.qualify("services")

@@ -123,7 +123,10 @@ struct ClusterMonitor: Controller {
         for (index, monitor) in ports.enumerated() where monitor.isDue(at: Clock.monotonic(), round.view) {
             let failed = await monitor.targets(of: round.host, in: round.report).concurrentMap { [plain, peer = peer.client] host in
                 let client = monitor.role == .client ? http : host.peersUseTLS ? peer : plain
-                return await Self.isOpen(monitor.role, of: host, client) ? nil : host.name
+                // An adopted member may use other peer certificates than those that its agent has.
+                let isAdopted = [round.host, host.name].contains { round.inventory.adoptedUnit(of: $0) != nil }
+                let mayBeUntrusted = monitor.role == .peer && isAdopted
+                return await Self.isOpen(monitor.role, of: host, client, mayBeUntrusted: mayBeUntrusted) ? nil : host.name
             }
             ports[index].record(failed: failed.compactMap(\.self), at: Clock.monotonic())
             await agent.run { [hosts = ports[index].unreachable] in $0.measurements.unreachablePorts[monitor.role] = hosts }
@@ -131,13 +134,12 @@ struct ClusterMonitor: Controller {
     }
 
     /// A whole request is made, because servers log a connection that ends before its handshake.
-    private static func isOpen(_ role: CARole, of host: Inventory.Host, _ http: MemberHTTPClient) async -> Bool {
+    private static func isOpen(_ role: CARole, of host: Inventory.Host, _ http: MemberHTTPClient, mayBeUntrusted: Bool) async -> Bool {
         switch await http.send(host.address(role), host.port(role), "/version") {
         case .success: true
         // A peer port closes a connection from an address that is not in the certificate.
         case .failure(.connect), .failure(.refused), .failure(.timeout), .failure(.closed): false
-        // An adopted member may use other peer certificates than those that the agent has.
-        case .failure: role == .peer
+        case .failure: mayBeUntrusted
         }
     }
 

@@ -55,6 +55,16 @@ package struct PortMonitor: Sendable {
         let names = rows.map(\.host).nameAdvice
         guard !blocked.isEmpty else { return [] }
 
+        // An unattended renewal checks only its own host's bundle, and the members keep their old connections.
+        let bundles = VoterBundles(role, view).digests.mapValues(Set.init)
+        let distrust = blocked.flatMap { row in witnesses(row, role).map { [$0, row.host.name].sorted() } }
+            .first { pair in Set(pair.compactMap { bundles[$0] }).count > 1 }
+        if let distrust {
+            let text =
+                "\(distrust.joined(separator: " and ")) trust different \(role.rawValue) CAs, and new connections between them fail. "
+                + "Give all hosts the same CA bundle before a member restarts"
+            return [Symptom(.portBlocked, .atRisk, text, remedies)]
+        }
         let sources = Set(blocked.flatMap { witnesses($0, role) })
         if let source = sources.first, sources.count == 1, blocked.count > 1, reachable == 1 {
             let text =
