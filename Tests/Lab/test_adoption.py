@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from drills.adoption import ETCD, ETCD_DATA, LOAD_BALANCER
+from drills.adoption import ETCD, ETCD_CONFIG, ETCD_DATA, LOAD_BALANCER
 from drills.backups import enable_backups
 from drills.cluster import NAME, UNIT
 from drills.fleet import AGENT
@@ -82,6 +82,28 @@ def test_an_unmanaged_etcd_cluster_serves(testbed):
 @under_load
 def test_the_cluster_is_adopted_without_a_restart(testbed):
     print(adopt_and_check(testbed.cluster))
+
+
+@under_load
+@pytest.mark.qualify("drills-etcd")
+def test_a_migration_notices_changes_of_the_adopted_unit(testbed, adopted):
+    fleet = testbed.cluster
+    host = fleet.followers()[0]
+
+    def plan_with(variables, status):
+        host.run(["tee", "/etc/default/etcd"], input=fleet.variables(host) + variables)
+        host.run(["systemctl", "restart", ETCD])
+        fleet.wait_status_healthy()
+        return fleet.operate("migrate", "--to", "covey", "--dry-run", status=status)
+
+    listeners = f"https://127.0.0.1:2379,https://127.0.0.2:2379,https://{host.address}:2379"
+    assert re.search(r"set clientListen: .*127\.0\.0\.2", plan_with(f"ETCD_LISTEN_CLIENT_URLS={listeners}\n", 3))
+    fleet.operate("migrate", "--to", "covey", "--dry-run", "--skip-inspection")
+    host.run(["cp", f"{ETCD_CONFIG}/peers.crt", f"{ETCD_CONFIG}/moved.crt"])
+    assert f"now reads {ETCD_CONFIG}/moved.crt" in plan_with(f"ETCD_PEER_TRUSTED_CA_FILE={ETCD_CONFIG}/moved.crt\n", 3)
+    fleet.adopt("--yes")
+    fleet.operate("migrate", "--to", "covey", "--dry-run")
+    assert "also has --max-wals" in plan_with(f"ETCD_PEER_TRUSTED_CA_FILE={ETCD_CONFIG}/moved.crt\nETCD_MAX_WALS=7\n", 0)
 
 
 @under_load

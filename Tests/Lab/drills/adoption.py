@@ -69,6 +69,12 @@ class Adopted(Upstream):
             ], cwd=self.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
         return check_exit_code(("adopt", *args), done.returncode, status, done.stdout)
 
+    def args(self, *args):
+        """`migrate` inspects the hosts like `adopt`."""
+        if args[0] != "migrate":
+            return super().args(*args)
+        return ["env", "-C", self.directory, self.binary, *args, "--remote-shell", self.remote_shell(self.all_hosts)]
+
     def processes(self):
         """Returns each member's pid and start time."""
         return {host.name: (host.property(ETCD, "MainPID"), host.property(ETCD, "ExecMainStartTimestampMonotonic")) for host in self.hosts}

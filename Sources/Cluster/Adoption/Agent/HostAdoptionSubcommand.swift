@@ -45,7 +45,23 @@ struct HostAdoptionSubcommand {
         let found = try servers(input)
         return .object([
             .init("processes", .array(found.accepted.map(\.process.json))), .init("rejected", .array(found.rejected.map { .string($0) })),
+            .init("links", .object(try links(input))),
         ])
+    }
+
+    /// The links that an earlier `prepare` has made. The administrator may have replaced some with files.
+    private func links(_ input: JSONValue) throws -> [JSONValue.Member] {
+        guard let cluster = input["cluster"]?.string, ValidatedName(cluster) != nil else { return [] }
+        let directory = directories.root + AdoptionDraft.directory(cluster)
+        guard try FileSystem.exists(directory) else { return [] }
+        return try FileSystem.names(in: directory).sorted().compactMap { name in
+            do throws(SystemError) {
+                return .init(name, .string(String(try FileSystem.linkTarget("\(directory)/\(name)").trimmingPrefix(directories.root))))
+            } catch {
+                guard error.code == EINVAL else { throw error }
+                return nil
+            }
+        }
     }
 
     private typealias Server = (process: EtcdProcess, user: ProcessUser)

@@ -96,14 +96,15 @@ package struct AdoptionDraft: Sendable, Equatable {
     }
 
     /// Refuses an existing inventory that contradicts the members. A migration would drop their addresses, or stop another unit.
-    package mutating func compare(with existing: Inventory, at path: String) {
+    /// Unless `hasAllMembers`, the inventory may have further voters.
+    package mutating func compare(with existing: Inventory, at path: String, hasAllMembers: Bool = true) {
         let found: Inventory
         do throws(InventoryDocument.Failure) { found = try InventoryDocument(parsing: text).inventory } catch {
             refusals += error.lines.map { QuotedScalar.printable("the members' settings cannot be compared with \(path): \($0)") }
             return
         }
         if members.allSatisfy({ $0.process != nil }) { compareSettings(found, existing, at: path) }
-        for host in existing.voters where !members.contains(where: { $0.name == host.name }) {
+        for host in existing.voters where hasAllMembers && !members.contains(where: { $0.name == host.name }) {
             refusals.append("\(path) lists \(host.name) as a voter, but no member has that name; rename it, or make it a spare")
         }
         // The draft has only defaults for a member whose host could not be inspected.

@@ -85,7 +85,7 @@ private struct AdoptCommand {
         guard ValidatedName(name) != nil else { throw OperationError(.usage, text: "\"\(name)\" is not a valid name for a cluster") }
         let (settings, sshLine) = try sshSettings(existing)
         let ssh = SSHTransport(settings, inventoryPath: path, remoteShell: values.text("remote-shell"))
-        let members = try members(ssh, existing)
+        let members = try members(of: name, ssh, existing)
         let isInspected = members.allSatisfy { $0.process != nil }
         var draft = AdoptionDraft(name, members, ssh: sshLine)
         if let existing { draft.compare(with: existing, at: path) }
@@ -127,7 +127,7 @@ private struct AdoptCommand {
         return (settings, sample.sshLine)
     }
 
-    private func members(_ ssh: SSHTransport, _ existing: Inventory?) throws -> [AdoptionDraft.Member] {
+    private func members(of cluster: String, _ ssh: SSHTransport, _ existing: Inventory?) throws -> [AdoptionDraft.Member] {
         let urls = endpoints.compactMap { try? URLList.parseOne($0.contains("://") ? $0 : "https://" + $0) }.filter { !$0.isUnix }
         let hosts = urls.map { url in
             let listed = existing?.hosts.first { $0.address == url.host }
@@ -164,26 +164,11 @@ private struct AdoptCommand {
             AdoptionDraft.Member(name: $0.name, peerURLs: $0.peerURLs, clientURLs: $0.clientURLs, isLearner: $0.isLearner)
         }
         // No command runs unless the whole member list is valid. The draft reports what is wrong with it.
-        let destinations = members.compactMap(\.destination)
-        return members.enumerated().map { index, member in
+        let isValid = members.allSatisfy { $0.destination != nil }
+        return members.map { member in
+            if isValid { return EtcdInspection(member, of: cluster, ssh).member }
             var member = member
-            guard destinations.count == members.count else {
-                member.problem = "not inspected, because the member list has an invalid name or peer URL"
-                return member
-            }
-            let (name, address, port) = destinations[index]
-            do {
-                let response = try ssh.run(name: name, address: address, ["adopt", "inspect"], .object([.init("peerPort", .number(port))]))
-                // Members may share a host and a port on different addresses. etcd's default name is "default".
-                let processes = (response["processes"]?.array ?? []).compactMap { EtcdProcess($0) }
-                    .filter { ($0.settings["name"] ?? "default") == member.name }
-                if processes.count == 1 {
-                    member.process = processes[0]
-                } else {
-                    let count = "\(processes.count) etcd servers with that name listen on port \(port) of \(address), instead of one"
-                    member.problem = ([count] + (response["rejected"]?.array ?? []).compactMap(\.string)).joined(separator: "; ")
-                }
-            } catch { member.problem = OperationError(error).text.split(whereSeparator: \.isWhitespace).joined(separator: " ") }
+            member.problem = "not inspected, because the member list has an invalid name or peer URL"
             return member
         }
     }

@@ -15,6 +15,7 @@ extension Subcommand {
                 Migrates the members one by one, the leader last. Each is stopped, has its data converted in place, and is restarted
                 as the same member, with the same addresses and certificates. Its data must match the other members' before the next
                 one is migrated. A member that does not start with the new engine is reverted.
+                Members that still run under their own units are first inspected over SSH, as by `covey adopt`.
                 The old data is kept next to the new data. The cluster remembers its engine, so the inventory needs no edit.
                 Exit codes: 0 done, 1 failed and rolled back, 3 refused and nothing changed, 4 stopped midway, 5 locked by another
                 operation.
@@ -22,6 +23,9 @@ extension Subcommand {
             options: CommonOptions.standard + CommonOptions.overrides + [
                 Option("to", .text, "Engine to migrate to: covey or etcd.", choices: ["covey", "etcd"]),
                 Option("dry-run", .bool, "Show what would be done on each host, and change nothing."),
+                Option(
+                    "remote-shell", .text, "Command to use instead of ssh to reach a host. HOST in it is replaced by the member's name."),
+                Option("skip-inspection", .bool, "Do not check that the inventory still describes the members' own units."),
                 CommonOptions.soak, CommonOptions.yes,
             ])
     ) { command, session throws(OperationError) in
@@ -29,14 +33,58 @@ extension Subcommand {
         guard engine == "covey" || engine == "etcd" else {
             throw OperationError(.usage, text: "specify the engine to migrate to: --to covey, or --to etcd")
         }
-        let plan = try await MigrationPlan(to: engine, session, await session.reader.observe(.full))
-        TerminalOutput.data(plan.text)
+        let view = await session.reader.observe(.full)
+        let plan = try await MigrationPlan(to: engine, session, view)
+        let isInspected = engine == "covey" && !plan.isDone && !command.values.bool("skip-inspection")
+        let remarks = isInspected ? try await AdoptedUnitComparison.remarks(session, view) : []
+        TerminalOutput.data(plan.text + remarks.map { "- \($0)\n" }.joined())
         guard !plan.isDone, !command.values.bool("dry-run") else { return 0 }
         try await session.coordinator.run(EngineMigration(to: engine, try command.overrides()))
         // The members raise the cluster version a moment after the last of them has been migrated.
         session.console.log(
             plan.isIrreversible ? "to revert, first install etcd 3.5 or later" : await MigrationPlan.wayBack(from: engine, session))
         return 0
+    }
+}
+
+/// The units may have changed since the adoption, and a migration replaces their settings with the inventory's.
+private enum AdoptedUnitComparison {
+    /// Throws if the inventory no longer describes them.
+    static func remarks(_ session: OperatorSession, _ view: ClusterView) async throws(OperationError) -> [String] {
+        let file = session.command.file
+        let inventory = try session.coordinator.checking { try session.coordinator.document.withEngine("etcd").inventory }
+        let hosts = inventory.voters.filter { $0.unit != nil && view.agents[$0.name]?.engine == "etcd" }
+        guard !hosts.isEmpty else { return [] }
+        let ssh = SSHTransport(file, session.command.directory, remoteShell: session.command.values.text("remote-shell"))
+        let listed = hosts.map { AdoptionDraft.Member(name: $0.name, peerURLs: [$0.peerURL], clientURLs: [$0.clientURL]) }
+        let found = await runBlocking { listed.map { EtcdInspection($0, of: inventory.name, ssh) } }
+        if let failed = found.map(\.member).first(where: { $0.process == nil }) {
+            throw OperationError(
+                .refused,
+                text: "cannot check whether the settings of \(failed.name) have changed since the adoption: \(failed.problem)\n"
+                    + "Provide SSH access (spec.ssh), or --remote-shell. If you know that they are the same, add --skip-inspection")
+        }
+
+        var draft = AdoptionDraft(inventory.name, found.map(\.member))
+        draft.compare(with: inventory, at: file.path, hasAllMembers: false)
+        let moved = found.flatMap { one in
+            (draft.certificates[one.member.name] ?? [:]).sorted { $0.key < $1.key }.compactMap { name, path in
+                one.links[name].flatMap { $0 == path ? nil : "\(one.member.name) now reads \(path) instead of \($0.reported)" }
+            }
+        }
+        guard draft.refusals.isEmpty else {
+            throw OperationError(
+                .refused,
+                text: "the members' settings have changed since the adoption:\n" + draft.refusals.map { "  \($0)\n" }.joined()
+                    + "After a change of the inventory, run: \(Remedy.apply.command(file: file.path))")
+        }
+        guard moved.isEmpty else {
+            throw OperationError(
+                .refused,
+                text: "the members' certificates have moved since the adoption:\n" + Set(moved).sorted().map { "  \($0)\n" }.joined()
+                    + "Repeat the adoption with its original arguments: \(Remedy.adopt)")
+        }
+        return draft.unknown + draft.remarks
     }
 }
 
