@@ -1021,6 +1021,18 @@ def test_a_rotation_waits_for_an_idle_application(env, directory):
     assert app.works("a")
 
 
+def test_a_rotation_takes_no_expired_certificate_for_one_of_the_new_ca(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app = Copied(cluster, "idle", "--lifetime=10s")
+    until(lambda: not app.works("a"), "the certificate does not expire")
+    app.renew()
+    assert len(re.findall(r"(?m)^application +idle ", cluster.operator.covey("certs", "ls").output)) == 1
+    for _ in range(2):
+        waiting = cluster.operator.covey("certs", "rotate-ca", "client", "--yes", "--quiet-period=0s", code=4).output
+        assert re.search(r"(?m)^ *idle ", waiting)
+    assert app.works("a")
+
+
 @long
 def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     def renew(*bundle, options=(), code=0):

@@ -336,8 +336,9 @@ private struct CARotationSteps: Sendable {
 
     private func activate(_ store: inout CAStore) async throws {
         operation.noteChange()
-        try store.promoteNext(
-            isBridged: !rotation.isCompromised, operators: try operatorCertificates().map(\.serial), now: operation.runtime.now)
+        // Every later step takes a credential that is missing here for one of the new CA, so the expired ones are included.
+        let serials = (try operatorCertificates() + operation.record.credentials.filter { $0.ca == role.rawValue }).map(\.serial)
+        try store.promoteNext(isBridged: !rotation.isCompromised, operators: Set(serials).sorted(), now: operation.runtime.now)
         try reloadCredentials()
         // This commits a record with the signature of the operator's new certificate. Every later step first sends it to its host, so no
         // host distrusts the old agent CA while its record still depends on it.
@@ -466,11 +467,9 @@ private struct CARotationSteps: Sendable {
         let credentials = operation.record.credentials
         let old = try store.previousOperatorSerials()
         let outdated = credentials.filter { old.contains($0.serial) && $0.notAfter > operation.runtime.now }
+        let successors = validCredentials(except: old)
         let replaced = outdated.filter { one in
-            credentials.contains {
-                $0.owner == one.owner && $0.connector == one.connector && !old.contains($0.serial)
-                    && applications?.canSwitch(to: $0) != false
-            }
+            successors.contains { $0.owner == one.owner && $0.connector == one.connector && applications?.canSwitch(to: $0) != false }
         }
         let names = Dictionary(credentials.map { ($0.serial, $0.application ?? "") }) { first, _ in first }
         // Others may be on any number of hosts, or in any number of processes, so only the quiet period shows that none is in use.
@@ -507,10 +506,14 @@ private struct CARotationSteps: Sendable {
         }
     }
 
+    private func validCredentials(except serials: Set<String>) -> [AgentPB.IssuedCertificate] {
+        operation.record.credentials.filter { $0.notAfter > operation.runtime.now && !serials.contains($0.serial) }
+    }
+
     /// etcd is about to be restarted. If the applications' old certificates were revoked afterwards, it would seem to need that again.
     private func revokeBeforeRestart(_ store: CAStore) async throws {
         guard inventory.engine != .covey, case let old = try store.previousOperatorSerials() else { return }
-        let renewed = operation.record.credentials.filter { !old.contains($0.serial) }.map(\.owner)
+        let renewed = validCredentials(except: old).map(\.owner)
         let superseded = operation.record.credentials.filter { old.contains($0.serial) && renewed.contains($0.owner) }
         if !superseded.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(superseded, now: now) } }
     }

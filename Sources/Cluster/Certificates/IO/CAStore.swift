@@ -106,7 +106,7 @@ package struct CAStore: Sendable {
         all.first { Hexadecimal.encode($0.fingerprint) == fingerprint }?.commonName ?? fingerprint
     }
 
-    /// The serial numbers of the operators' certificates that the previous CA had issued when it was replaced.
+    /// The serial numbers of the operators' and applications' certificates that the previous CA had issued when it was replaced.
     package func previousOperatorSerials() throws(PKIError) -> Set<String> {
         // A missing file means that there were none.
         let bytes = try files.readIfExists(path(".former", "operators")) ?? []

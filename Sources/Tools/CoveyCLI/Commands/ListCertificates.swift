@@ -85,11 +85,16 @@ private struct CertificateListing {
                 session.identity.caSet == nil ? OperatorCertificateGrant.renewalAdvice : "automatically, after two thirds of its lifetime",
             ])
         }
-        let applications = (view.record?.issued ?? []).filter { $0.owner.hasPrefix(AgentPB.IssuedCertificate.applicationPrefix) }
+        let credentials = view.record?.content.credentials ?? []
+        let applications = credentials.filter { one in
+            one.notAfter > session.runtime.now
+                || !credentials.contains { $0.owner == one.owner && $0.connector == one.connector && $0.notAfter > one.notAfter }
+        }
         rows += applications.map {
             [
                 "application", String($0.owner.dropFirst(AgentPB.IssuedCertificate.applicationPrefix.count)), UTCTime.text($0.notAfter),
-                CertificateTimeFormat.left($0.notAfter), "-", String($0.serial.prefix(16)), "manual",
+                CertificateTimeFormat.left($0.notAfter), "-", String($0.serial.prefix(16)),
+                $0.connector.isEmpty ? "manual" : "through its connector, by \(Remedy.apply)",
             ]
         }
         let revoked = view.record?.revoked ?? []
