@@ -30,6 +30,21 @@ def wait_for_replacements(witness, count):
     return [member["name"] for member in json.loads(witness.record().membership)["members"]]
 
 
+@pytest.mark.qualify("applications")
+def test_a_member_is_replaced_although_the_record_is_large(env, directory):
+    cluster = deploy(env, directory, "covey", policy="{quietTime: 1s, autoReplace: on, replaceAfter: 8s}").bootstrap()
+    operator, name = cluster.operator, "a" * 30
+    # Comments are part of the record, too.
+    operator.file.write_text(operator.file.read_text() + ("#" * 99 + "\n") * 600)
+    operator.configure(applications=json.dumps({name: {"write": ["/app/"]}}))
+    operator.covey("apply", "--yes")
+    while cluster.n1.record().ByteSize() < 100_000:
+        operator.covey("certs", "issue", name, "--overwrite")
+    assert "healing.blocked" not in json.dumps(operator.status())
+    cluster.n3.kill()
+    assert wait_for_replacements(cluster.n1, 1) == ["n1", "n2", "n4"]
+
+
 @pytest.mark.thorough
 def test_a_command_that_is_killed_while_it_takes_the_lock_does_not_stop_self_healing(env, directory):
     cluster = deploy(env, directory, "covey", policy="{quietTime: 1s, autoReplace: on, replaceAfter: 8s}").bootstrap()

@@ -34,7 +34,7 @@ final class AgentService {
                 return server.value.finish(
                     call, AgentError(.denied, "\"\(name)\" is not authorized to make this request to an agent").status)
             }
-            guard principal.isOperator || message.byteCount <= PendingAgentRequests.bytesMax else {
+            guard principal.isOperator || message.byteCount <= ClusterRecord.agentRequestBytesMax else {
                 return server.value.finish(call, AgentError(.invalidRequest, "the request is too large").status)
             }
             let caller = Caller(principal, serial: Hexadecimal.encode(context.peer.serial ?? []), address: context.peer.address)
@@ -42,11 +42,12 @@ final class AgentService {
             do throws(WireError) { envelope = try AgentPB.Envelope(decoding: message) } catch {
                 return server.value.finish(call, AgentError(.invalidRequest, "\(error)").status)
             }
-            guard pending.begin(principal) else {
+            let bytes = message.byteCount
+            guard pending.begin(principal, bytes: bytes) else {
                 return server.value.finish(call, AgentError(.unavailable, "\(principal) has too many requests in progress").status)
             }
             Task {
-                defer { pending.end(principal) }
+                defer { pending.end(principal, bytes: bytes) }
                 do throws(AgentError) {
                     let response = try await agent.respond(to: method, envelope, from: caller)
                     mailbox.post { server.value.reply(call, response) }
@@ -60,20 +61,25 @@ final class AgentService {
 
 /// Limits the requests of each other agent, so that a compromised one cannot keep an operator waiting for the host's actor.
 private final class PendingAgentRequests: Sendable {
-    /// A decoded request can take a hundred times its size in memory.
-    static let bytesMax = 256 << 10
+    /// In total. A decoded request can take a hundred times its size in memory.
+    private static let bytesMax = 2 * ClusterRecord.agentRequestBytesMax
     private static let countMax = 8
-    private let counts = Mutex<[Principal: Int]>([:])
+    private let sizes = Mutex<[Principal: [Int]]>([:])
 
-    func begin(_ caller: Principal) -> Bool {
-        counts.withLock { counts in
-            guard caller.isOperator || counts[caller, default: 0] < Self.countMax else { return false }
-            counts[caller, default: 0] += 1
+    func begin(_ caller: Principal, bytes: Int) -> Bool {
+        sizes.withLock { sizes in
+            let pending = sizes[caller, default: []]
+            guard caller.isOperator || pending.count < Self.countMax && pending.reduce(bytes, +) <= Self.bytesMax else { return false }
+            sizes[caller] = pending + [bytes]
             return true
         }
     }
 
-    func end(_ caller: Principal) { counts.withLock { $0[caller, default: 1] -= 1 } }
+    func end(_ caller: Principal, bytes: Int) {
+        sizes.withLock { sizes in
+            if let index = sizes[caller]?.firstIndex(of: bytes) { sizes[caller]?.remove(at: index) }
+        }
+    }
 }
 
 extension AgentError {

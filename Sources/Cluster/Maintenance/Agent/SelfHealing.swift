@@ -47,7 +47,8 @@ struct MaintenancePublisher: Controller {
             host.machine.knownRecord?.inventory.inventory.maintenance.coordinatesReboots != false && !host.isRebootApproved
         }
         let problem = await inhibitor?.update(isWanted: isWanted)
-        let findings = (maintenance.findings + (problem.map { [(.healingBlocked, $0)] } ?? [])).map {
+        let obstacles = [problem, await agent.run { Self.oversizedRecord($0) }].compactMap(\.self)
+        let findings = (maintenance.findings + obstacles.map { (.healingBlocked, $0) }).map {
             AgentPB.Check(name: $0.problem.rawValue, verdict: $0.problem.verdict, evidence: $0.text)
         }
         await agent.run { host in
@@ -57,5 +58,14 @@ struct MaintenancePublisher: Controller {
             host.maintenanceFindings = findings
         }
         return .seconds(1)
+    }
+
+    private static func oversizedRecord(_ host: ManagedHost) -> String? {
+        // A record that cannot be read is reported by the host's observation.
+        guard let record = bestEffort({ try host.acceptor.record() }) ?? nil,
+            record.signed.payload.count > ClusterRecord.selfHealingBytesMax
+        else { return nil }
+        return "the cluster record is larger than \(ClusterRecord.selfHealingBytesMax >> 10) KiB, so the agents may be unable to repair "
+            + "the cluster by themselves. Give the applications fewer certificates, with longer lifetimes"
     }
 }
