@@ -55,13 +55,15 @@ private func certificate(_ serial: String, of owner: String, notAfter: Int64 = F
         #expect(record.revoked.map(\.serial) == ["04", "05"])
     }
 
-    @Test func `an application's expired certificates are revoked with its present one`() throws {
+    @Test(arguments: ["", "hash"])
+    func `an application's expired certificates are revoked with its present one`(password: String) throws {
         let (year, owner): (Int64, String) = (365 * 86_400, AgentPB.IssuedCertificate.applicationPrefix + "shop")
         var record = try Fixture.record { $0.issued = [] }
         for number: Int64 in 0..<4 {
             var credential = certificate("0\(number)", of: owner)
             credential.notBefore = Fixture.now + number * year + 600
             credential.notAfter = Fixture.now + (number + 1) * year
+            credential.passwordHash = password
             record.issued.add(credential: credential)
             record.revoke([], now: credential.notBefore)
         }

@@ -166,7 +166,9 @@ package struct ClusterRecord: Sendable, Equatable {
         let serials = Set(revoked.map(\.serial))
         let horizon = now - 365 * 86_400
         // A connection outlasts its certificate, and only the revocation of that one ends it. One with a password ends with its user.
-        let active = Set(credentials.filter { $0.notAfter >= horizon && $0.passwordHash.isEmpty }.map { [$0.owner, $0.connector] })
+        let hasUsers = inventory.inventory.enablesAuthentication
+        let recent = credentials.filter { $0.notAfter >= horizon && ($0.passwordHash.isEmpty || !hasUsers) }
+        let active = Set(recent.map { [$0.owner, $0.connector] })
         issued.removeAll {
             serials.contains($0.serial) || $0.notAfter < horizon && !$0.hasCaKeys && !active.contains([$0.owner, $0.connector])
         }
