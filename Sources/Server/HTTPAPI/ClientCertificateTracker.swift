@@ -2,7 +2,7 @@
 // that no client still depends on it, and only members can observe that.
 //
 // There is one entry for each certificate and address. The table is bounded. Evicting an entry advances `completeSince`, the time since
-// which the table is known to list every client.
+// which the table is known to list every client. The certificate of an open connection is always listed.
 
 import JSON
 import Primitives
@@ -10,6 +10,8 @@ import Transport
 
 package struct ClientCertificateTracker: Sendable {
     package static let entriesMax = 4_096
+    /// The address of the connections that found the table full. They get one more entry for each certificate.
+    package static let otherAddresses = "other addresses"
 
     package struct Entry: Sendable, Equatable {
         package var certificate: VerifiedClientCertificate
@@ -49,8 +51,8 @@ package struct ClientCertificateTracker: Sendable {
 
     package init(since now: Int64) { completeSince = now }
 
-    /// Returns the entry's index; nil if the table is full and every entry has open connections.
-    package mutating func began(_ certificate: VerifiedClientCertificate, from host: String, at now: Int64) -> Int? {
+    /// Returns the entry's index.
+    package mutating func began(_ certificate: VerifiedClientCertificate, from host: String, at now: Int64) -> Int {
         let key = ClientIdentity(certificate, host)
         if let place = entryIndexes[key] {
             entries[place]?.certificate = certificate
@@ -59,9 +61,9 @@ package struct ClientCertificateTracker: Sendable {
             return place
         }
         if entryIndexes.count >= Self.entriesMax { evictOldest() }
-        guard entryIndexes.count < Self.entriesMax else {
+        if entryIndexes.count >= Self.entriesMax, host != Self.otherAddresses {
             completeSince = now + 1
-            return nil
+            return began(certificate, from: Self.otherAddresses, at: now)
         }
         let entry = Entry(certificate: certificate, host: host, open: 1, last: now)
         let place: Int

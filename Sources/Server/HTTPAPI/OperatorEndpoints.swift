@@ -40,7 +40,7 @@ package final class OperatorEndpoints: ClientCertificateObserver {
 
     // MARK: Client certificates
 
-    package func began(_ certificate: VerifiedClientCertificate, from address: String) -> Int? {
+    package func began(_ certificate: VerifiedClientCertificate, from address: String) -> Int {
         clients.began(certificate, from: PeerIdentity.host(of: address), at: now())
     }
 

@@ -20,20 +20,27 @@ import Transport
         let other = clients.began(certificate("CN=app", "CN=new"), from: "10.0.0.9", at: 130)
         #expect(first == second && other != first)
         #expect(clients.all.map(\.open) == [1, 2] && clients.all.map(\.certificate.notAfter) == [900, 950])
-        clients.ended(first!, at: 140)
-        clients.ended(first!, at: 150)
+        clients.ended(first, at: 140)
+        clients.ended(first, at: 150)
         #expect(clients.all.map(\.open) == [1, 0] && clients.all.map(\.last) == [130, 150])
         #expect(clients.counts(at: 200)["CN=old"]! == (1, 0) && clients.counts(at: 200)["CN=new"]! == (1, 1))
         #expect(clients.counts(at: 86_550)["CN=old"] == nil && clients.counts(at: 86_550)["CN=new"]! == (1, 1))
         #expect(clients.completeSince == 100)
     }
 
+    @Test func `a full table still lists the certificate of every open connection`() {
+        var clients = ClientCertificateTracker(since: 0)
+        let most = ClientCertificateTracker.entriesMax
+        let numbers = (0..<most + 100).map { clients.began(certificate("CN=app", "CN=ca"), from: "h\($0)", at: 9_000) }
+        #expect(clients.completeSince == 9_001 && clients.all.count == most + 1)
+        for number in numbers.dropLast() { clients.ended(number, at: 9_100) }
+        #expect(clients.all.filter { $0.open > 0 }.map(\.host) == [ClientCertificateTracker.otherAddresses])
+    }
+
     @Test func `a full table reports since when it is complete`() {
         var clients = ClientCertificateTracker(since: 0)
         let most = ClientCertificateTracker.entriesMax
-        let numbers = (0..<most).map { clients.began(certificate("CN=\($0)", "CN=ca"), from: "h", at: Int64($0))! }
-        #expect(clients.began(certificate("CN=one more", "CN=ca"), from: "h", at: 9_000) == nil, "all are connected")
-        #expect(clients.completeSince == 9_001)
+        let numbers = (0..<most).map { clients.began(certificate("CN=\($0)", "CN=ca"), from: "h", at: Int64($0)) }
         clients.ended(numbers[7], at: 9_100)
         clients.ended(numbers[3], at: 9_200)
         #expect(clients.began(certificate("CN=one more", "CN=ca"), from: "h", at: 9_300) == numbers[7], "the one that went first")

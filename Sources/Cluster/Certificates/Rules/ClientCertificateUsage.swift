@@ -61,13 +61,14 @@ package struct ClientCertificateUsage: Sendable, Equatable {
         let latest = clients.filter { !$0.isOfHost && !$0.isOfOperator }.sorted { age($0) < age($1) }.filter {
             uses.insert("\($0.serial) \($0.isProbe)").inserted
         }
-        let entries = latest.prefix(AgentPB.SeenClients.entriesMax).map { client in
+        let entries = latest.map { client in
             let name = client.subject.contains("CN=") ? DistinguishedName.common(client.subject) : ""
             return AgentPB.SeenClient(
                 serial: client.serial, name: name, address: client.address, notBefore: client.notBefore, notAfter: client.notAfter,
                 age: client.open > 0 ? 0 : max(1, age(client)), usesGateway: gatewayUsers.contains(name), isProbe: client.isProbe)
         }
-        return AgentPB.SeenClients(knownSeconds: now - completeSince, entries: entries.filter { $0.name != Self.probeName })
+        let listed = entries.filter { $0.name != Self.probeName }.prefix(AgentPB.SeenClients.entriesMax)
+        return AgentPB.SeenClients(knownSeconds: now - completeSince, entries: Array(listed))
     }
 
     /// How many seconds ago the client was last connected.

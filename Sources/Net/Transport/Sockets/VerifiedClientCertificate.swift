@@ -29,7 +29,7 @@ package struct VerifiedClientCertificate: Sendable, Hashable {
 }
 
 package protocol ClientCertificateObserver: AnyObject {
-    /// Called when a client connects from `address`. Returns an ID to pass to `ended` when it disconnects, or nil to skip that call.
-    func began(_ certificate: VerifiedClientCertificate, from address: String) -> Int?
+    /// Called when a client connects from `address`. Returns an ID to pass to `ended` when it disconnects.
+    func began(_ certificate: VerifiedClientCertificate, from address: String) -> Int
     func ended(_ number: Int)
 }
