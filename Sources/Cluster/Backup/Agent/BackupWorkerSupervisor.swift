@@ -62,6 +62,8 @@ struct BackupWorkerSupervisor {
     }
 
     private func updateFailedWorkers() throws {
+        // The operator's command repeats its request on the host that takes over.
+        if failedWorkers.contains(machine.name) { try machine.disk.remove(machine.paths.backups + "/" + BackupRunner.requestFileName) }
         let path = machine.paths.backups + "/" + BackupRunner.failedWorkersName
         let content = Array(failedWorkers.map { $0 + "\n" }.joined().utf8)
         guard try machine.disk.readIfExists(path) ?? [] != content else { return }

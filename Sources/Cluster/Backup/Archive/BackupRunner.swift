@@ -152,9 +152,9 @@ package final class BackupRunner: Sendable {
                     log("this host takes the backups of \(settings.cluster)")
                     await work(&group)
                 } else {
-                    reportFile.phase(
-                        poller.current.backupHost.map { "standing by: \($0) takes the backups" } ?? "standing by: no member is reachable")
                     for _ in 0..<Self.standbyPolls where !Task.isCancelled && !poller.isBackupHost && !poller.current.isReplaced {
+                        let taker = poller.current.backupHost.map { "\($0) takes the backups" }
+                        reportFile.phase("standing by: \(taker ?? "no member is reachable")")
                         try? await Task.sleep(nanoseconds: Self.pollNanoseconds)
                         await poller.poll()
                     }
