@@ -192,6 +192,15 @@ private let child: BackupManifest = {
         #expect(verdict(listing(all, segments)).changeFiles == [segments[0]])
     }
 
+    @Test func `the first backup for a new key stays, so that later moments do not need the old one`() {
+        let windowOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
+        var all = [(10, "13:00"), (20, "13:40"), (30, "13:50"), (40, "14:00")].map { manifest($0, "2026-12-18T\($1):00Z") }
+        let segments = [segment(11...45, "2026-12-18T14:10:00Z")]
+        #expect(verdict(listing(all, segments), windowOnly).backups.map(\.revision) == [20, 30])
+        for index in 1...3 { all[index].recipients = ["age1y"] }
+        #expect(verdict(listing(all, segments), windowOnly).backups.map(\.revision) == [30])
+    }
+
     @Test func `the window spans timelines, and keeps pinned backups and those after a gap`() {
         let windowOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
         let times = [(1, "09:00"), (2, "10:00"), (10, "13:00"), (20, "13:40"), (30, "13:50")] as [(Int64, String)]

@@ -70,7 +70,8 @@ package struct RetentionPolicy: Equatable, Sendable {
         return verdict
     }
 
-    /// The first backup, and each later one that has something that the changes do not: what a gap hides, users, roles or CA keys.
+    /// The first backup, and each later one that has something that the changes do not: what a gap hides, users, roles, CA keys,
+    /// or the keys to which the later changes are encrypted.
     private func bases(among window: ArraySlice<BackupManifest>, _ runs: [ChangeRun]) -> [BackupName] {
         var (bases, reach, previous) = ([BackupName](), Int64(0), BackupManifest?.none)
         for backup in window {
@@ -80,8 +81,8 @@ package struct RetentionPolicy: Equatable, Sendable {
                     (previous.facts.usesAuth, previous.facts.authRevision) == (backup.facts.usesAuth, backup.facts.authRevision)
                 let isCovered =
                     reach >= backup.facts.revision && (isSameAccess || previous.streamsAccessControl && backup.streamsAccessControl)
-                let addsCAKeys = backup.hasCAKeys && !previous.hasCAKeys
-                if isCovered && !addsCAKeys || runs.isEmpty { continue }
+                let addsKeys = backup.hasCAKeys && !previous.hasCAKeys || Set(backup.recipients) != Set(previous.recipients)
+                if isCovered && !addsKeys || runs.isEmpty { continue }
             }
             bases.append(backup.name)
             reach = RestoreChain(.newest, base: backup, runs: runs).reach.revision
