@@ -1034,6 +1034,18 @@ def test_a_rotation_takes_no_expired_certificate_for_one_of_the_new_ca(env, dire
 
 
 @long
+def test_a_rotation_judges_a_certificate_by_its_issuer(env, directory):
+    """A colleague may issue one from the old CA while an interrupted rotation has switched only on its own machine."""
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app, rotate = Copied(cluster, "idle"), ["certs", "rotate-ca", "client", "--yes", "--quiet-period=0s"]
+    cluster.operator.covey(*rotate, code=4)
+    [serials] = cluster.operator.directory.glob(".covey/main/pki/client-ca.former.operators")
+    serials.write_text("")
+    assert re.search(r"(?m)^ *idle ", cluster.operator.covey(*rotate, code=4).output)
+    assert app.works("a")
+
+
+@long
 def test_a_rotation_of_the_users_own_ca_names_who_is_cut_off(env, directory):
     def renew(*bundle, options=(), code=0):
         put(*bundle)

@@ -336,9 +336,8 @@ private struct CARotationSteps: Sendable {
 
     private func activate(_ store: inout CAStore) async throws {
         operation.noteChange()
-        // Every later step takes a credential that is missing here for one of the new CA, so the expired ones are included.
-        let serials = (try operatorCertificates() + operation.record.credentials.filter { $0.ca == role.rawValue }).map(\.serial)
-        try store.promoteNext(isBridged: !rotation.isCompromised, operators: Set(serials).sorted(), now: operation.runtime.now)
+        try store.promoteNext(
+            isBridged: !rotation.isCompromised, operators: try operatorCertificates().map(\.serial), now: operation.runtime.now)
         try reloadCredentials()
         // This commits a record with the signature of the operator's new certificate. Every later step first sends it to its host, so no
         // host distrusts the old agent CA while its record still depends on it.
@@ -465,7 +464,7 @@ private struct CARotationSteps: Sendable {
         }
         let applications = Applications(await operation.probeMembers(isDetailed: true), now: operation.runtime.now)
         let credentials = operation.record.credentials
-        let old = try store.previousOperatorSerials()
+        let old = try serialsOfPrevious(store)
         let outdated = credentials.filter { old.contains($0.serial) && $0.notAfter > operation.runtime.now }
         let successors = validCredentials(except: old)
         let replaced = outdated.filter { one in
@@ -506,13 +505,26 @@ private struct CARotationSteps: Sendable {
         }
     }
 
+    /// Another operator may have used the previous CA after it was replaced here. An application's credential therefore counts as one of
+    /// that CA unless it is known to be from the current one.
+    private func serialsOfPrevious(_ store: CAStore) throws -> Set<String> {
+        let current = Hexadecimal.encode(store.current.fingerprint)
+        let earlier = try operation.record.credentials.filter { credential in
+            guard credential.ca == role.rawValue else { return false }
+            if credential.connector.isEmpty { return credential.cas.first != current }
+            // Only a connector's newest certificate is kept, and can be a successor.
+            return try credential.der.isEmpty || !Certificate(der: credential.der).isSigned(by: store.current)
+        }
+        return try store.previousOperatorSerials().union(earlier.map(\.serial))
+    }
+
     private func validCredentials(except serials: Set<String>) -> [AgentPB.IssuedCertificate] {
         operation.record.credentials.filter { $0.notAfter > operation.runtime.now && !serials.contains($0.serial) }
     }
 
     /// etcd is about to be restarted. If the applications' old certificates were revoked afterwards, it would seem to need that again.
     private func revokeBeforeRestart(_ store: CAStore) async throws {
-        guard inventory.engine != .covey, case let old = try store.previousOperatorSerials() else { return }
+        guard inventory.engine != .covey, case let old = try serialsOfPrevious(store) else { return }
         let renewed = validCredentials(except: old).map(\.owner)
         let superseded = operation.record.credentials.filter { old.contains($0.serial) && renewed.contains($0.owner) }
         if !superseded.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(superseded, now: now) } }
@@ -520,7 +532,7 @@ private struct CARotationSteps: Sendable {
 
     /// So that the record does not list anybody whom the rotation has shut out.
     private func revokeGrants(ofPrevious store: CAStore) async throws {
-        let old = try store.previousOperatorSerials()
+        let old = try serialsOfPrevious(store)
         let own = ClusterCAs.grantedName(issuer.cas.directory) ?? OperatorCertificateGrant.root
         let others = operation.record.issued.filter { old.contains($0.serial) && $0.operatorName != own }
         let withAgentAccess = operation.record.issued.filter { $0.ca == CAKind.agent.rawValue }.map(\.owner)
