@@ -101,7 +101,7 @@ def test_members_without_agents_are_not_reported_healthy(testbed):
         for host in fleet.hosts:
             host.run(["systemctl", "start", AGENT])
     expect(
-        output.count("is unreachable, so disks, files and certificates there are not monitored") == 3,
+        output.count("is unreachable, so disks, certificates and backups there are not monitored") == 3,
         f"status does not report the unmonitored hosts:\n{output}")
     wait_until_resolved(fleet)
 

@@ -130,6 +130,19 @@ def test_masked_helper_units_are_unmasked(testbed):
     expect_settled(fleet)
 
 
+def test_backups_continue_on_a_host_whose_agent_does_not_return_from_a_reboot(testbed):
+    fleet, worker = testbed.cluster, f"covey-backup@{NAME}.service"
+    host = enable_backups(fleet)
+    host.run(["systemctl", "disable", AGENT])
+    host.halt()
+    host.boot()
+    until(lambda: host.property(worker, "ActiveState") == "active", 60, "the backup worker is not started")
+    host.run(["systemctl", "enable", "--now", AGENT])
+    fleet.wait_status_healthy()
+    disable_backups(fleet)
+    expect_settled(fleet)
+
+
 @pytest.mark.parametrize("script", ["chmod -R go-rwx /var/lib/covey /etc/covey", "chown -R root:root /etc/covey"], ids=["mode", "owner"])
 def test_files_that_a_hardening_script_has_closed_are_opened(testbed, script):
     fleet, worker = testbed.cluster, f"covey-backup@{NAME}.service"

@@ -127,6 +127,7 @@ enum HostInstallation {
             }
             let units = "/etc/systemd/system"
             let generated = [
+                "\(units)/multi-user.target.wants/covey-backup@\(cluster).service",
                 "\(units)/covey-server@\(cluster).service", "\(units)/timers.target.wants/covey-health@\(cluster).timer",
                 "/etc/tmpfiles.d/covey-\(cluster).conf", paths[cluster].configuration,
                 "\(InstallationLayout.releases)/versions\(instance.suffix)",

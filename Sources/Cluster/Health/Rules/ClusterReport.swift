@@ -491,7 +491,7 @@ package struct ClusterReport: Sendable, Equatable {
             }
             worsen(
                 .agentUnreachable, on: host, .degraded,
-                "the agent on \(host) is unreachable, so disks, files and certificates there are not monitored",
+                "the agent on \(host) is unreachable, so disks, certificates and backups there are not monitored",
                 .startAgent(host: host, unit: row.host.instance.unit))
             advise(on: host, "if the agent on \(host) does not start", [.enroll(host: host)])
         }

@@ -194,7 +194,7 @@ package enum UnitFiles {
         """
 
     static let backup = """
-        # Takes the backups of one cluster on the elected host, and stands by on the others. The agent starts it.
+        # Takes the backups of one cluster on the elected host, and stands by on the others. The agent starts and enables it.
         [Unit]
         Description=Backups of cluster %i
         Documentation=man:covey-backup(1)
@@ -232,6 +232,9 @@ package enum UnitFiles {
         ProcSubset=pid
         SystemCallFilter=@system-service
         SystemCallFilter=~@privileged @resources
+
+        [Install]
+        WantedBy=multi-user.target
 
         """
 

@@ -216,6 +216,8 @@ package final class SystemdBackend: ServiceBackend {
         try withBus { bus throws(DBusError) in
             let unit = "covey-backup@\(cluster).service"
             if on { try bus.start(unit) } else { try bus.stop(unit) }
+            // Like the server, it must return from a reboot even if the agent does not.
+            if on { try bus.enable(unit) } else { try bus.disable(unit) }
         }
     }
 
