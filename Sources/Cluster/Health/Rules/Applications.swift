@@ -499,7 +499,8 @@ package struct Applications {
 
     /// A new certificate helps only once the application has loaded it. Short ones from elsewhere are evidently renewed by a program.
     private var expiringConnections: [Symptom] {
-        let superseded = record.credentials.filter { !newest.contains($0) }
+        let current = Set(newest.map(\.serial))
+        let superseded = record.credentials.filter { !current.contains($0.serial) }
         var reported: Set<String> = []
         let seen = seen.filter { !$0.isProbe }
         return seen.compactMap { client in
@@ -546,7 +547,9 @@ package struct Applications {
 
     /// A successor on one host says nothing about the others. This cannot degrade the cluster, because nothing shows that all have it.
     private var supersededCopies: [Symptom] {
-        record.credentials.filter { $0.connector.isEmpty && now - $0.notAfter < Self.day && !newest.contains($0) }.compactMap { old in
+        let newest = newest
+        let copies = record.credentials.filter { $0.connector.isEmpty && now - $0.notAfter < Self.day }
+        return copies.filter { !newest.contains($0) }.compactMap { old in
             let use = seen.filter { $0.serial == old.serial }.min { $0.age < $1.age }
             // The other rules report an open connection, and a successor that nobody uses.
             let isReported = use?.age == 0 || !newest.contains { $0.owner == old.owner && hasSeen($0.serial) }
