@@ -149,6 +149,29 @@ package struct CertificateRenewal: Procedure {
             .unlisted { try await provisioner.updateIntermediatesOfSpares() },
             // Their own CA may have been rotated.
             .unlisted { try await ConnectorSteps(operation).certifyAndWait() },
+            .unlisted { try await Self.shrinkOversizedRecord(operation) },
         ]
+    }
+
+    /// Expired certificates are listed for the sake of connections that outlast them. Another cluster with the same CA may have such a
+    /// connection unseen, so they are forgotten only if that is necessary.
+    private static func shrinkOversizedRecord(_ operation: OpenOperation) async throws(OperationError) {
+        guard operation.coordinator.reader.record?.isTooLargeForAgents == true else { return }
+        let (view, now) = (await operation.probeMembers(isDetailed: true), operation.runtime.now)
+        var connected: Set<String> = []
+        // Only a restart ends the connections of etcd.
+        for name in operation.inventory.engine == .covey ? view.ledger?.members.map(\.name) ?? [] : [] {
+            guard let open = view.members[name]?.clients?.entries.filter({ $0.age == 0 }), open.count < AgentPB.SeenClients.entriesMax
+            else { return operation.console.log(name, "! does not list all of its clients, so no expired certificate is forgotten") }
+            connected.formUnion(open.map(\.serial))
+        }
+        let byHolder = Dictionary(grouping: operation.record.credentials) { [$0.owner, $0.connector, $0.passwordHash] }
+        let earlier = byHolder.values.flatMap { $0.dropLast() } + operation.record.revokedFromApplications.dropLast()
+        let unused = Set(earlier.filter { $0.notAfter < now - 3_600 }.map(\.serial)).subtracting(connected)
+        try await operation.commit { record in
+            record.issued.removeAll { unused.contains($0.serial) }
+            record.revoked.removeAll { unused.contains($0.serial) }
+        }
+        operation.console.log("the cluster record was too large, and no longer lists \(unused.count) expired certificates")
     }
 }

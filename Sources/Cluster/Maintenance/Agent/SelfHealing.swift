@@ -1,5 +1,6 @@
 // Runs the `MaintenanceController`, publishes its findings, and delays the host's shutdown until the controller allows it.
 
+import Advice
 import AgentProtocol
 import Host
 import Inventory
@@ -62,10 +63,8 @@ struct MaintenancePublisher: Controller {
 
     private static func oversizedRecord(_ host: ManagedHost) -> String? {
         // A record that cannot be read is reported by the host's observation.
-        guard let record = bestEffort({ try host.acceptor.record() }) ?? nil,
-            record.signed.payload.count > ClusterRecord.selfHealingBytesMax
-        else { return nil }
-        return "the cluster record is larger than \(ClusterRecord.selfHealingBytesMax >> 10) KiB, so the agents may be unable to repair "
-            + "the cluster by themselves. Give the applications fewer certificates, with longer lifetimes"
+        guard bestEffort({ try host.acceptor.record()?.isTooLargeForAgents == true }) == true else { return nil }
+        return "the cluster record lists so many certificates that the agents may be unable to replace a member. Give the applications' "
+            + "certificates a longer lifetime. The expired ones are forgotten by: \(Remedy.renewCertificates(host: nil))"
     }
 }

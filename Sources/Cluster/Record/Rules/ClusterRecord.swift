@@ -11,8 +11,6 @@ import Protobuf
 package struct ClusterRecord: Sendable, Equatable {
     /// The largest request that an agent accepts from another one.
     package static let agentRequestBytesMax = 1 << 20
-    /// An agent that replaces a member sends up to four versions of the record in one request: its own, the operator's, and two handovers.
-    package static let selfHealingBytesMax = agentRequestBytesMax / 4
 
     package var uid: String
     /// Identifies the chain. A cluster has a second one only if it was restored after all copies of its record were lost.

@@ -9,6 +9,9 @@ package final class VerifiedRecord: Sendable, Equatable {
     package let signed: AgentPB.SignedRecord
     package let digest: [UInt8]
 
+    /// An agent that replaces a member sends up to four versions of the record in one request: its own, the operator's, and two handovers.
+    package var isTooLargeForAgents: Bool { 4 * signed.payload.count > ClusterRecord.agentRequestBytesMax }
+
     fileprivate init(_ content: ClusterRecord, _ signed: AgentPB.SignedRecord) {
         (self.content, self.signed, digest) = (content, signed, ClusterRecord.digest(signed.payload))
     }
