@@ -1,5 +1,6 @@
 """Backups with real agents: restores against a reference history, a hostile target, recovery from a backup, and the guides' commands."""
 
+import base64
 import contextlib
 import dataclasses
 import datetime
@@ -20,7 +21,7 @@ import pytest
 from harness import ROOT, cleanup
 from harness.addresses import free_ports
 from harness.agents import (
-    AGE_IDENTITY, AGE_RECIPIENT, OTHER_RECIPIENT, Deployment, Machine, Process, is_published, until)
+    AGE_IDENTITY, AGE_RECIPIENT, OTHER_RECIPIENT, Deployment, Machine, Process, is_published, server_setting, until)
 
 LOGIN = "--user=admin:secret"
 KEEP_ONLY_THE_NEWEST = "{hourly: 0, daily: 0, monthly: 0, pointInTime: 1s}"
@@ -251,6 +252,48 @@ def test_changes_that_another_host_has_recorded_are_not_taken_for_damage(env, di
     until(lambda: "replayed" in log.read_text(), "the changes are not checked")
     assert "cannot be replayed" not in log.read_text()
     cluster.operator.wait_until_healthy()
+
+
+@pytest.mark.qualify("backups")
+@pytest.mark.parametrize("engine", ["covey", "etcd35"])
+def test_a_long_history_is_compacted_while_it_is_replayed(env, directory, monkeypatch, engine):
+    monkeypatch.setitem(Deployment.SETTINGS, "storage", "{maxFsyncP99: 1s, quota: 256MiB}")
+    seed = int(os.environ.get("SEED") or random.randrange(10**9))
+    print("SEED=%d" % seed)
+    generator, cluster = random.Random(seed), BackedUpCluster(env, directory, voters=1, server=server_setting(env, engine))
+    operator = cluster.operator
+    variables = {**operator.variables, **operator.client_variables()}
+    operator.ctl("user", "add", "admin:secret")
+    operator.ctl("user", "grant-role", "admin", "root")
+
+    def churn(count, size):
+        for _ in range(count):
+            key, words = "data/%02d" % generator.randrange(16), generator.choice([["put"], ["put"], ["del"]])
+            subprocess.run(["covey", "ctl", *words, key], input=generator.randbytes(50).hex(), text=True, env=variables, check=True)
+            subprocess.run(["covey", "ctl", "put", "large"], input="x" * size, text=True, env=variables, check=True)
+    churn(20, 1)
+    cluster.back_up()
+    churn(60, 1_000_000)
+    operator.ctl("compact", operator.status()["revision"])
+    churn(2, 1)
+    revision, expected = operator.status()["revision"], contents(operator.ctl)
+    cluster.wait_until_uploaded()
+
+    operator.covey("backup", "get", "--revision", revision, "--to", "long.db", "-i", "key.txt")
+    assert (operator.directory / "long.db").stat().st_size < 4 << 20
+    assert restored_contents(cluster, "--revision", revision)["keys"] == expected["keys"]
+    log = next(cluster.n1.root.rglob("backup.log"))
+    replays = log.read_text().count("give the cluster's hash")
+    cluster.back_up()
+    until(lambda: log.read_text().count("give the cluster's hash") > replays, "the changes are not checked", log.read_text)
+    assert "plus its changes: a member has the cluster's" in operator.covey("backup", "verify", "-i", "key.txt")
+
+    # The next version of each key shows whether the server has built the right index from the records.
+    operator.covey("restore", "--revision", revision, "-i", "key.txt", "--yes")
+    for pair in expected["keys"]:
+        operator.ctl("put", base64.b64decode(pair["key"]).decode(), "next")
+    found = [(pair["create_revision"], pair["version"] - 1) for pair in contents(operator.ctl)["keys"]]
+    assert found == [(pair["create_revision"], pair["version"]) for pair in expected["keys"]]
 
 
 @pytest.mark.qualify("backups")

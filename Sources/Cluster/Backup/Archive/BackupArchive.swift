@@ -219,13 +219,16 @@ package final class BackupArchive {
     package typealias Progress = (_ status: String) throws(ArchiveError) -> Void
 
     /// Writes a snapshot file. Applying changes temporarily needs a second file of the same size. `progress` may throw to cancel.
+    /// A long history is compacted, but only below the revision `first`.
     package func restore(
-        _ chain: RestoreChain, with identities: [AgeIdentity], to output: RestoreOutput, progress: Progress = { _ in }
+        _ chain: RestoreChain, with identities: [AgeIdentity], to output: RestoreOutput, keepingHistoryFrom first: Int64 = .max,
+        progress: Progress = { _ in }
     ) throws(ArchiveError) -> Restored {
         if chain.base.isEncrypted && identities.isEmpty { throw .needsKey(name: chain.base.name.short, recipients: chain.base.recipients) }
         // The changes come first, so that a gap is found before a large download.
-        let changes = try ReplayedChanges(chain, near: output.place)
+        let changes = try ReplayedChanges(chain, keepingHistoryFrom: first, near: output.place)
         let restored = try replay(chain, into: changes, with: identities)
+        try changes.history.finish(at: changes.revision)
         guard changes.count > 0 || !changes.state.buckets.isEmpty else {
             try fetch(chain.base, with: identities, to: output, progress)
             return restored

@@ -1,5 +1,5 @@
 // Applies later changes to a snapshot file, producing the snapshot that a member would have returned at the later revision. Every tool that
-// restores snapshots accepts it, and its HashKV equals the cluster's.
+// restores snapshots accepts it, and its HashKV equals that of a member which is compacted at the same revision.
 //
 // A database is written in file order with its size in front. The input is therefore read twice, in the memory of a few pages.
 
@@ -8,11 +8,13 @@ import Crypto
 import Digest
 import Formats
 import Linux
+import MVCC
 import Primitives
 import Protobuf
 
 enum PointInTimeSnapshot {
     private typealias Pair = (_ key: RawSpan, _ value: RawSpan) throws(ArchiveError) -> Void
+    private static let scheduledCompaction = Array("scheduledCompactRev".utf8)
 
     static func write(_ base: DatabaseFile, _ changes: ReplayedChanges, to output: RestoreOutput, _ progress: BackupArchive.Progress)
         throws(ArchiveError)
@@ -59,15 +61,22 @@ enum PointInTimeSnapshot {
             open(name)
             var added = state[name] ?? [:]
             if name == ClusterState.leases { added.merge(changes.referencedLeases) { recorded, _ in recorded } }
+            // The member completes the compaction when it starts.
+            let compaction = name == "meta" ? changes.history.compactRevision : nil
+            if let compaction { added[scheduledCompaction] = RevisionKey.encode(Revision(main: compaction, sub: 0)) }
+            func isReplaced(_ key: RawSpan, _ value: RawSpan) -> Bool {
+                name == "key" ? changes.history.supersedes(value) : compaction != nil && [UInt8](key) == scheduledCompaction
+            }
             let sorted = added.sorted { $0.key.lexicographicallyPrecedes($1.key) }
-            try merge(image, state[name] == nil ? bucket : nil, sorted, base.path, body)
-            if name == "key" { try changes.pairs.forEach(body) }
+            try merge(image, state[name] == nil ? bucket : nil, without: isReplaced, sorted, base.path, body)
+            if name == "key" { try changes.history.pairs.forEach(body) }
         }
     }
 
     /// Visits the pairs of a bucket together with the added ones. If both have a key, the bucket's pair is used.
     private static func merge(
-        _ image: BoltImage, _ bucket: BoltBucket?, _ added: [(key: [UInt8], value: [UInt8])], _ path: String, _ body: Pair
+        _ image: BoltImage, _ bucket: BoltBucket?, without isReplaced: (_ key: RawSpan, _ value: RawSpan) -> Bool,
+        _ added: [(key: [UInt8], value: [UInt8])], _ path: String, _ body: Pair
     ) throws(ArchiveError) {
         var next = 0
         // `image.forEach` can only throw `BoltDamage`, so an error from `body` is saved here.
@@ -79,6 +88,7 @@ enum PointInTimeSnapshot {
         if let bucket {
             do throws(BoltDamage) {
                 try image.forEach(bucket) { (key, value) throws(BoltDamage) in
+                    if isReplaced(key, value) { return }
                     while next < added.count {
                         let pair = added[next]
                         let order = pair.key.rawSpan.compare(key)

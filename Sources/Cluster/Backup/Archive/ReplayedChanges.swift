@@ -9,7 +9,7 @@ import Protobuf
 
 final class ReplayedChanges {
     private let restorePoint: RestoreChain.RestorePoint
-    let pairs: SpooledKeyValues
+    let history: ReplayedHistory
     private(set) var count: Int64 = 0
     private(set) var revision: Int64
     /// The time by which the last of these changes had been committed.
@@ -31,10 +31,10 @@ final class ReplayedChanges {
     /// For a lease that ended before it was recorded. Its keys would otherwise never expire.
     private static let unknownLeaseSeconds: Int64 = 60
 
-    init(_ chain: RestoreChain, near path: String) throws(ArchiveError) {
+    init(_ chain: RestoreChain, keepingHistoryFrom first: Int64, near path: String) throws(ArchiveError) {
         (revision, moment, restorePoint) = (chain.base.facts.revision, chain.base.taken, chain.restorePoint)
         newest = (ClusterState(), chain.base.taken)
-        pairs = try SpooledKeyValues(near: path)
+        history = try ReplayedHistory(after: chain.base.facts.revision, keepingFrom: first, near: path)
     }
 
     /// The buckets that replace those of the full backup.
@@ -98,9 +98,9 @@ final class ReplayedChanges {
         if change.revision != currentRevision { (currentRevision, revision, sub) = (change.revision, change.revision, 0) }
         guard let pair = try? KeyValue(decoding: change.pair) else { unreachable("the segment reader has decoded this change") }
         unrecordedLeases[pair.key] = pair.lease != 0 && run.state.lease(pair.lease) == nil ? pair.lease : nil
-        let key = RevisionKey.encode(Revision(main: change.revision, sub: sub), isTombstone: change.kind == .delete)
         // A deletion is stored with only its key.
-        try pairs.append(key, change.kind == .delete ? KeyValue(key: pair.key).encoded() : change.pair)
+        let value = change.kind == .delete ? KeyValue(key: pair.key).encoded() : change.pair
+        try history.append(Revision(main: change.revision, sub: sub), isTombstone: change.kind == .delete, value)
         sub += 1
         count += 1
         moment = timestamp

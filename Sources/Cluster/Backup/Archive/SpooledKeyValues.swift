@@ -24,6 +24,8 @@ final class SpooledKeyValues {
 
     deinit { close(descriptor) }
 
+    var bytes: Int { written + pending.count }
+
     func append(_ key: [UInt8], _ value: [UInt8]) throws(ArchiveError) {
         pending.appendLittle(UInt32(key.count))
         pending.appendLittle(UInt32(value.count))
@@ -48,6 +50,20 @@ final class SpooledKeyValues {
 
     func forEach(_ body: (_ key: RawSpan, _ value: RawSpan) throws(ArchiveError) -> Void) throws(ArchiveError) {
         try flush()
+        try visit(upTo: written, body)
+    }
+
+    /// Needs no further space, because the remaining pairs are written over what has been read already.
+    func removeAll(where isRemoved: (_ key: RawSpan, _ value: RawSpan) -> Bool) throws(ArchiveError) {
+        try flush()
+        try visit(upTo: exchange(&written, with: 0)) { (key, value) throws(ArchiveError) in
+            if !isRemoved(key, value) { try append([UInt8](key), [UInt8](value)) }
+        }
+        try flush()
+        guard ftruncate(descriptor, off_t(written)) == 0 else { throw .disk(SystemError("truncate", path)) }
+    }
+
+    private func visit(upTo end: Int, _ body: (_ key: RawSpan, _ value: RawSpan) throws(ArchiveError) -> Void) throws(ArchiveError) {
         var buffer: [UInt8] = []
         var (start, offset) = (0, 0)
         while true {
@@ -58,8 +74,8 @@ final class SpooledKeyValues {
             }
             buffer.removeSubrange(..<start)
             start = 0
-            if offset == written { break }
-            let chunk = try read(offset)
+            if offset == end { break }
+            let chunk = try read(offset, count: min(Self.chunkBytes, end - offset))
             offset += chunk.count
             buffer += chunk
         }
@@ -74,8 +90,8 @@ final class SpooledKeyValues {
         return (begin..<begin + key, begin + key..<begin + key + value)
     }
 
-    private func read(_ offset: Int) throws(ArchiveError) -> [UInt8] {
-        var buffer = [UInt8](repeating: 0, count: min(Self.chunkBytes, written - offset))
+    private func read(_ offset: Int, count: Int) throws(ArchiveError) -> [UInt8] {
+        var buffer = [UInt8](repeating: 0, count: count)
         while true {
             let count = unsafe buffer.withUnsafeMutableBytes { unsafe pread(descriptor, $0.baseAddress, $0.count, off_t(offset)) }
             if count < 0 && errno == EINTR { continue }

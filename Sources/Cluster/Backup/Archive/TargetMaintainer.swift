@@ -101,7 +101,8 @@ actor TargetMaintainer {
     private func replay(
         from base: BackupManifest, to backup: BackupManifest, _ listing: BackupListing, _ log: @Sendable (String) -> Void
     ) async throws(ArchiveError) -> String? {
-        let needed = 2 * max(base.snapshot.bytes, backup.snapshot.bytes) + settings.bytesFree
+        // The earlier backup, the changes that the later one still has, and a file with both.
+        let needed = 2 * (base.snapshot.bytes + backup.snapshot.bytes) + settings.bytesFree
         guard let reservation = await space.reserve(needed - settings.bytesFree),
             DiskSpace.freeBytes(settings.directory).map({ Int64(clamping: $0) >= needed }) != false
         else {
@@ -119,7 +120,8 @@ actor TargetMaintainer {
         let chain = RestoreChain(.revision(backup.facts.revision), base: base, runs: listing.runs(of: base.name.timeline))
         do throws(ArchiveError) {
             _ = try await thread.run { [settings, ownKey] target throws(ArchiveError) in
-                try BackupArchive(target, settings.credentials.trust).restore(chain, with: [ownKey], to: .init(named: path))
+                try BackupArchive(target, settings.credentials.trust).restore(
+                    chain, with: [ownKey], to: .init(named: path), keepingHistoryFrom: backup.facts.compactRevision)
             }
         } catch .decryption(let name, .wrongKey) where name != base.snapshotName {
             // Their signature and hash are valid, but each worker has a key of its own.

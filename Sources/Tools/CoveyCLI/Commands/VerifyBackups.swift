@@ -90,7 +90,9 @@ private struct BackupTrial {
         return try trials.compactMap { title, chain in
             try source.withScratchFile { file -> String? in
                 let subject = "\(target.name): \(title)"
-                do throws(ArchiveError) { _ = try target.archive.restore(chain, with: identities, to: file) } catch {
+                do throws(ArchiveError) {
+                    _ = try target.archive.restore(chain, with: identities, to: file, keepingHistoryFrom: backup.facts.compactRevision)
+                } catch {
                     guard try target.archive.listingIfPruned(chain, after: error) != nil else { return "\(subject): \(error.cause)" }
                     TerminalOutput.data("\(subject) was NOT test-restored; it has been pruned meanwhile\n")
                     return nil
