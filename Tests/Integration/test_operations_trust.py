@@ -14,6 +14,7 @@ import pytest
 from harness.addresses import free_ports, free_subnet
 from harness.agents import (
     AGE_IDENTITY, AGE_RECIPIENT, Credentials, Deployment, Machine, Process, message, openssl, server_setting, until, write_script)
+from harness.clock import clock_library
 
 pytestmark = pytest.mark.thorough
 
@@ -478,6 +479,35 @@ def test_cluster_is_reclaimed_without_a_kit_and_without_an_outage(env, directory
     laptop.covey("member", "replace", "n2", "n4", "--yes")
     laptop.wait_until_healthy(["n1", "n3", "n4"])
     laptop.expect_keys()
+
+
+@pytest.mark.qualify("operations-trust")
+@pytest.mark.parametrize("expired", [["client"], ["peer"], ["agent", "peer", "client"]], ids="-".join)
+def test_cas_that_have_expired_are_replaced(env, directory, expired):
+    lifetimes = "".join(f"{role}CA: {{lifetime: 100d}}, " for role in expired if "agent" not in expired)
+    cluster = Deployment(env, directory, auth="{enabled: true}", tls=f"{{{lifetimes}leaf: {{lifetime: 30d}}}}").bootstrap()
+    operator = cluster.operator
+    later = {"LD_PRELOAD": str(clock_library(cluster.directory, (3660 if "agent" in expired else 101) * 86400))}
+    operator.variables.update(later)
+    for host in cluster.hosts:
+        host.kill()
+    if "agent" in expired:
+        assert "enroll --reclaim" in operator.covey("certs", "repair", "--yes", code=3)
+        for path in operator.directory.glob(".covey/main/pki/agent-ca.*"):
+            path.unlink()
+        assert "Start them" in operator.covey("host", "enroll", "--reclaim", *cluster.remote_shell, code=4)
+    for host in cluster.hosts:
+        host.start(variables=later)
+    if "agent" in expired:
+        operator.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+
+    roles = [role for role in expired if role != "agent"]
+    assert re.search("has expired.* covey certs rotate-ca (client|peer)", operator.covey("certs", "repair", "--yes", code=1).output)
+    for role in roles:
+        operator.covey("certs", "rotate-ca", role, "--yes", "--quiet-period=0s")
+    operator.wait_until_healthy()
+    operator.expect_keys()
+    operator.covey("member", "replace", "n2", "n4", "--yes")
 
 
 @pytest.mark.qualify("operations-trust")

@@ -101,6 +101,8 @@ struct UpdateTrustBundleStep: SynchronousStep {
         try machine.perform { () throws(PKIError) in
             for kind in CertificateKind.allCases where kind.ca == role {
                 let chain = try machine.pki.certificates("\(machine.paths.tls)/\(kind.rawValue).crt")
+                // No bundle can harm one that has expired, and its successor may need this bundle first.
+                guard chain[0].notAfter > machine.now else { continue }
                 // A missing name is not the bundle's fault, and the certificate that adds it may need this bundle first.
                 if let problem = kind.problem(chain, nil, trusted: caSet, me, inventory, now: machine.now, names: []) {
                     throw PKIError.library(what: "this host's \(kind.rawValue) certificate", reason: "\(problem) under the new CA bundle")
@@ -132,7 +134,8 @@ extension Machine {
         return disk.mayExist(file) ? file : nil
     }
 
-    /// The common names of the CAs that a port of this host says it accepts. Nil when nothing listens there.
+    /// The common names of the CAs that a port of this host says it accepts. Nil when nothing listens there, or its
+    /// certificate has expired, so that nobody can connect.
     fileprivate func acceptedCAs(_ role: CAKind) throws(AgentError) -> Set<String>? {
         var probe = HandshakeProbe.ofAgent(paths)
         var (address, port, name) = (host.address, host.port, host.address)
@@ -141,6 +144,8 @@ extension Machine {
             guard unit.active == "active", let inventory = renderedInventory,
                 let me = inventory.hosts.first(where: { $0.name == host.name })
             else { return nil }
+            let own = try perform { try pki.certificates("\(paths.tls)/\((role == .peer ? CertificateKind.peer : .server).rawValue).crt") }
+            guard own[0].notAfter > now else { return nil }
             probe = .of(role, paths.tls, from: me)
             address = inventory.localAddress(me, role)
             port = me.port(role)

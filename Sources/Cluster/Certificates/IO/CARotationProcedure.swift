@@ -112,8 +112,10 @@ package struct CARotationProcedure: Procedure {
         let restartsMembers = role != .agent && inventory.engine.binary != nil
         if restartsMembers { try inventory.refuseToStop(membership.voters.map(\.name)) }
         var impact = Impact.restarting(among: membership.voters.count)
-        // Certificates can be replaced without a quorum, and a stolen key must not have to wait for one.
-        if isCompromised || !undone.isEmpty {
+        // Certificates can be replaced without a quorum. A stolen key must not wait for one, and an expired CA prevents one.
+        let cas = (coordinator.environment.certificates as? LocalCertificateIssuer)?.cas
+        let isExpired = view.agents.values.contains { $0.certificates.contains { $0.notAfter <= coordinator.environment.runtime.now } }
+        if isCompromised || !undone.isEmpty || cas?.hasExpired(role) == true || isResuming && isExpired {
             impact.tolerance = max(0, min(impact.tolerance ?? 0, view.tolerance(of: membership.voters.map(\.memberID))))
         } else {
             impact = try await coordinator.checkRestart(
@@ -250,12 +252,13 @@ private struct CARotationSteps: Sendable {
     }
 
     /// When the operator issues the leaves, a host gets all of them at once. So after `covey host enroll --reclaim`, the other member CA
-    /// must also be replaced by one that has a key.
+    /// must also be replaced by one that has a key. A host's own intermediate CA is useless only once its root has expired.
     func prerequisites() throws -> [CARotationSteps] {
-        guard role != .agent, !inventory.renewsOnHosts else { return [] }
-        return try CARole.issuedByCovey(inventory).map { CAKind($0) }.filter { issuer.cas.localCA($0) == nil }.map {
-            try CARotationSteps(rotation, $0, operation)
+        guard role != .agent else { return [] }
+        let unusable = CARole.issuedByCovey(inventory).map { CAKind($0) }.filter {
+            inventory.renewsOnHosts ? issuer.cas.hasExpired($0) : issuer.cas.localCA($0) == nil
         }
+        return try unusable.map { try CARotationSteps(rotation, $0, operation) }
     }
 
     func advance(through last: CARotation.Stage) async throws {

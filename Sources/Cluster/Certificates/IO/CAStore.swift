@@ -141,7 +141,7 @@ package struct CAStore: Sendable {
     package mutating func promoteNext(isBridged: Bool, operators: [String], now: Int64) throws(PKIError) {
         guard let next else { throw .library(what: path(".next", "crt"), reason: "does not exist: no new CA was created") }
         let old = try issuer()
-        if let old, isBridged, role != .peer {
+        if let old, isBridged, role != .peer, current.notAfter > now {
             var profile = CertificateTemplate(
                 commonName: next.commonName, organizations: next.organizations, usages: [], isCA: true, now: now, validitySeconds: 0)
             profile.units = next.units

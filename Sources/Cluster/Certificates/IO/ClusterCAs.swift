@@ -24,7 +24,7 @@ package struct ClusterCAs: Sendable {
     package let inventory: Inventory
     package let now: Int64
     package let agents: CertificateAuthority
-    /// Lacks the roles that are external or without TLS, and those whose key was lost.
+    /// Lacks the roles that are external or without TLS, and those whose key was lost or whose CA has expired.
     private let issuing: [CAKind: CertificateAuthority]
     private let current: [CAKind: Certificate]
     private let bundles: [CAKind: [UInt8]]
@@ -102,7 +102,8 @@ package struct ClusterCAs: Sendable {
             }
             let store = try CAStore(directory.pki, kind, on: directory.disk)
             try Self.check(store.current, kind, path: path + ".crt", uid: inventory.uid, now: now)
-            (issuing[kind], current[kind]) = (try store.issuer(), store.current)
+            issuing[kind] = store.current.secondsLeft(now: now) > 0 ? try store.issuer() : nil
+            current[kind] = store.current
             (bundles[kind], crossCertificates[kind]) = (store.bundle, store.crossCertificate)
             if kind == .client { bundleForClients = try store.bundleForClients() }
         }
@@ -122,11 +123,10 @@ package struct ClusterCAs: Sendable {
         if let uid, let owner = ca.clusterUID, owner != uid {
             throw .library(what: path, reason: "belongs to cluster \(owner), not to \(uid); check metadata.uid and --state-dir")
         }
-        guard ca.secondsLeft(now: now) > 0 else {
-            let remedy =
-                kind == .agent
-                ? ". If that is right, move the CA and its key aside, then run: \(Remedy.enroll(host: nil, .reclaiming))" : ""
-            throw .library(what: path, reason: "the CA has expired according to this machine's clock\(remedy)")
+        // The other CAs can be rotated through the agents.
+        guard kind != .agent || ca.secondsLeft(now: now) > 0 else {
+            let remedy = "move the CA and its key aside, then run: \(Remedy.enroll(host: nil, .reclaiming))"
+            throw .library(what: path, reason: "the CA has expired according to this machine's clock. If that is right, \(remedy)")
         }
     }
 
@@ -218,7 +218,9 @@ package struct ClusterCAs: Sendable {
     /// The certificate of the current CA, even if its key was lost; nil if the role is external or without TLS.
     package func currentCA(_ role: CAKind) -> Certificate? { current[role] }
 
-    /// Nil if this machine does not have the CA's key.
+    package func hasExpired(_ role: CAKind) -> Bool { current[role].map { $0.secondsLeft(now: now) <= 0 } ?? false }
+
+    /// Nil if this machine does not have the CA's key, or the CA has expired.
     package func localCA(_ role: CAKind) -> CertificateAuthority? { issuing[role] }
 
     /// Like `localCA`, but explains why the key is not here.
@@ -226,6 +228,10 @@ package struct ClusterCAs: Sendable {
         if let ca = issuing[role] { return ca }
         guard current[role] != nil else {
             throw .library(what: "spec.tls.\(role.rawValue)CA", reason: "has mode external or none, so Covey does not have this CA's key")
+        }
+        guard !hasExpired(role) else {
+            let remedy = "If that is right, replace it: \(Remedy.rotateCA(role: role.rawValue))"
+            throw .library(what: "the \(role.rawValue) CA", reason: "has expired according to this machine's clock. \(remedy)")
         }
         throw .library(
             what: "\(directory.pki)/\(role.rawValue)-ca.key",

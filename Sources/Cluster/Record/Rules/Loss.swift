@@ -19,7 +19,7 @@ package enum Loss: Sendable, Hashable {
     case lowerTolerance(Int)
     /// The record's majority is unreachable, and that of Raft's voters decides instead.
     case bypassHosts([String])
-    /// A CA whose key is not on this machine is replaced without a rotation.
+    /// A CA that has expired, or whose key is not on this machine, is replaced without a rotation.
     case replaceCA(CARole)
     /// The members stop trusting a client CA whose rotation another machine left unfinished.
     case distrustUnknownCA
@@ -100,7 +100,7 @@ package enum Loss: Sendable, Hashable {
                 + Self.adviceForLostRevocations
         case .lowerTolerance(let count): "LOWERS the fault tolerance to \(count), below the plan that was confirmed"
         case .replaceCA(let role):
-            "creates a NEW \(role.rawValue) CA, because the current one's key is not on this machine"
+            "creates a NEW \(role.rawValue) CA, because the current one has expired, or its key is not on this machine"
                 + (role == .client ? ". Clients are CUT OFF until they trust it" : "")
         case .newIdentity: "creates a CLONE with a new UID and new CAs. To replace a dead cluster instead, add: --successor"
         case .succession:

@@ -123,7 +123,7 @@ extension ClusterCommand {
             guard lost.isEmpty else {
                 throw OperationError(
                     .refused,
-                    text: "the current \(lost.joined(separator: " and ")) CA's key is not on this machine, so no kit from here has it. "
+                    text: "the current \(lost.joined(separator: " and ")) CA has expired, or its key is not on this machine. "
                         + "Export the kit where the key is, or replace the CA: \(Remedy.rotateCA(role: lost[0]))")
             }
             let update = RecordUpdate(["kit", "stored"]) {
