@@ -1034,6 +1034,21 @@ def test_a_rotation_takes_no_expired_certificate_for_one_of_the_new_ca(env, dire
 
 
 @long
+def test_a_rotation_revokes_no_certificate_of_the_new_ca(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app, idle = Connected(cluster, "app"), Copied(cluster, "idle")
+    admit(cluster, app, lifetime="90d")
+    rotate = ["certs", "rotate-ca", "client", "--yes", "--quiet-period=0s"]
+    cluster.operator.covey(*rotate, code=4)
+    first = [one.serial for one in cluster.n1.record().issued if one.connector][-1]
+    admit(cluster, app)
+    assert [one.serial for one in cluster.n1.record().issued if one.connector][-1] != first
+    idle.renew()
+    until(lambda: idle.works("a") and app.works("/app/a") and cluster.operator.covey(*rotate, code=(0, 4)).code == 0, "it does not end")
+    assert first not in [one.serial for one in cluster.n1.record().revoked]
+
+
+@long
 def test_a_rotation_judges_a_certificate_by_its_issuer(env, directory):
     """A colleague may issue one from the old CA while an interrupted rotation has switched only on its own machine."""
     cluster = Deployment(env, directory, voters=1).bootstrap()

@@ -339,8 +339,8 @@ private struct CARotationSteps: Sendable {
 
     private func activate(_ store: inout CAStore) async throws {
         operation.noteChange()
-        try store.promoteNext(
-            isBridged: !rotation.isCompromised, operators: try operatorCertificates().map(\.serial), now: operation.runtime.now)
+        let serials = (try operatorCertificates() + operation.record.credentials.filter { $0.ca == role.rawValue }).map(\.serial)
+        try store.promoteNext(isBridged: !rotation.isCompromised, operators: Set(serials).sorted(), now: operation.runtime.now)
         try reloadCredentials()
         // This commits a record with the signature of the operator's new certificate. Every later step first sends it to its host, so no
         // host distrusts the old agent CA while its record still depends on it.
@@ -468,8 +468,11 @@ private struct CARotationSteps: Sendable {
         let applications = Applications(await operation.probeMembers(isDetailed: true), now: operation.runtime.now)
         let credentials = operation.record.credentials
         let old = try serialsOfPrevious(store)
-        let outdated = credentials.filter { old.contains($0.serial) && $0.notAfter > operation.runtime.now }
-        let successors = validCredentials(except: old)
+        // A copy with an unknown issuer may depend on the old CA, too.
+        let outdated = credentials.filter {
+            $0.notAfter > operation.runtime.now && (old.contains($0.serial) || $0.connector.isEmpty && $0.cas.isEmpty)
+        }
+        let successors = try successors(store)
         let replaced = outdated.filter { one in
             successors.contains { $0.owner == one.owner && $0.connector == one.connector && applications?.canSwitch(to: $0) != false }
         }
@@ -508,27 +511,27 @@ private struct CARotationSteps: Sendable {
         }
     }
 
-    /// Another operator may have used the previous CA after it was replaced here. An application's credential therefore counts as one of
-    /// that CA unless it is known to be from the current one.
-    private func serialsOfPrevious(_ store: CAStore) throws -> Set<String> {
-        let current = Hexadecimal.encode(store.current.fingerprint)
-        let earlier = try operation.record.credentials.filter { credential in
-            guard credential.ca == role.rawValue else { return false }
-            if credential.connector.isEmpty { return credential.cas.first != current }
-            // Only a connector's newest certificate is kept, and can be a successor.
-            return try credential.der.isEmpty || !Certificate(der: credential.der).isSigned(by: store.current)
-        }
-        return try store.previousOperatorSerials().union(earlier.map(\.serial))
+    /// Whether the current CA has issued it. The record does not say that for a connector's superseded certificates, or for those that
+    /// were issued without the cluster. They are neither relied on nor revoked.
+    private func isOfCurrentCA(_ credential: AgentPB.IssuedCertificate, _ store: CAStore) throws -> Bool? {
+        guard credential.der.isEmpty else { return try Certificate(der: credential.der).isSigned(by: store.current) }
+        return credential.cas.first.map { $0 == Hexadecimal.encode(store.current.fingerprint) }
     }
 
-    private func validCredentials(except serials: Set<String>) -> [AgentPB.IssuedCertificate] {
-        operation.record.credentials.filter { $0.notAfter > operation.runtime.now && !serials.contains($0.serial) }
+    /// Another operator may have used the previous CA after it was replaced here.
+    private func serialsOfPrevious(_ store: CAStore) throws -> Set<String> {
+        let later = try operation.record.credentials.filter { try $0.ca == role.rawValue && isOfCurrentCA($0, store) == false }
+        return try store.previousOperatorSerials().union(later.map(\.serial))
+    }
+
+    private func successors(_ store: CAStore) throws -> [AgentPB.IssuedCertificate] {
+        try operation.record.credentials.filter { try $0.notAfter > operation.runtime.now && isOfCurrentCA($0, store) == true }
     }
 
     /// etcd is about to be restarted. If the applications' old certificates were revoked afterwards, it would seem to need that again.
     private func revokeBeforeRestart(_ store: CAStore) async throws {
         guard inventory.engine != .covey, case let old = try serialsOfPrevious(store) else { return }
-        let renewed = validCredentials(except: old).map(\.owner)
+        let renewed = try successors(store).map(\.owner)
         let superseded = operation.record.credentials.filter { old.contains($0.serial) && renewed.contains($0.owner) }
         if !superseded.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(superseded, now: now) } }
     }
