@@ -2348,3 +2348,11 @@ def test_members_on_etcd_34_survive_a_canary_on_35(env, directory):
     operator.covey("upgrade", "--canary", "15s", "--soak", "0s")
     assert not any("panic: not implemented" in (host.state / "server.log").read_text(errors="replace") for host in cluster.voters)
     operator.expect_keys()
+
+
+def test_an_inventory_that_links_to_a_key_does_not_print_it(env, directory):
+    machine = Machine(env.covey, pathlib.Path(directory, "runner"))
+    openssl("genpkey", "-algorithm", "ed25519", "-out", machine.directory / "key")
+    machine.file.symlink_to("key")
+    secret = (machine.directory / "key").read_text().splitlines()[1]
+    assert secret not in machine.run("covey", "inventory", "validate", machine.file, code=(1, 2))

@@ -46,7 +46,8 @@ package struct ParsedInventoryNode: Sendable, Equatable {
     /// The kind of value, for messages.
     var kind: String {
         switch content {
-        case .scalar(let text, _): QuotedScalar.text(text)
+        // A branch may have made the file a link to a private key, and a pipeline publishes its errors.
+        case .scalar(let text, _): text.count > 60 ? "a long text" : QuotedScalar.text(text)
         case .sequence: "a list"
         case .mapping: "a group of keys"
         }
