@@ -113,7 +113,8 @@ final class StorageConnection<Call> {
     /// Reads once, and returns whether more input may be waiting.
     func read() -> Bool {
         // The bytes may complete a TLS record that began in an earlier read.
-        let (start, room) = (filled, input.count - filled - Self.frameBytesMax)
+        let start = filled
+        let room = input.count - filled - Self.frameBytesMax
         let count = unsafe input.withUnsafeMutableBytes { unsafe recv(descriptor, $0.baseAddress! + start, room, 0) }
         guard count > 0 else {
             if count == 0 || (errno != EAGAIN && errno != EINTR) { abandon() }

@@ -157,7 +157,8 @@ package struct CertificateRenewal: Procedure {
     /// connection unseen, so they are forgotten only if that is necessary.
     private static func shrinkOversizedRecord(_ operation: OpenOperation) async throws(OperationError) {
         guard operation.coordinator.reader.record?.isTooLargeForAgents == true else { return }
-        let (view, now) = (await operation.probeMembers(isDetailed: true), operation.runtime.now)
+        let view = await operation.probeMembers(isDetailed: true)
+        let now = operation.runtime.now
         var connected: Set<String> = []
         // Only a restart ends the connections of etcd.
         for name in operation.inventory.engine == .covey ? view.ledger?.members.map(\.name) ?? [] : [] {
