@@ -1049,6 +1049,42 @@ def test_a_rotation_revokes_no_certificate_of_the_new_ca(env, directory):
 
 
 @long
+@pytest.mark.parametrize("kind", ["covey", "etcd35"])
+def test_a_renewal_shrinks_an_oversized_record_and_a_removal_still_ends_old_connections(env, directory, kind):
+    cluster = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap()
+    app, operator = Connected(cluster, "app"), Credentials.at(cluster.operator.state / "main/operator/agent")
+    admit(cluster, app, lifetime="90d")
+    copy = Copied(cluster, "copy")
+    with copy.channel() as channel:
+        responses = watch(env, channel, b"a")
+        copy.renew()
+        record = cluster.n1.record()
+        real, earlier = [one.serial for one in record.issued], type(record)()
+        connected, newest = (one for one in record.issued if one.owner == "client copy")
+        connected.not_after = int(time.time()) - 86400
+        for number in range(4000):
+            earlier.issued.add(ca="client", owner="client copy", serial=f"{number + 1:040x}", not_after=connected.not_after, cas=newest.cas)
+        earlier.issued.extend(record.issued)
+        record.ClearField("issued")
+        record.issued.extend(earlier.issued)
+        record.ballot.epoch += 1
+        assert cluster.n1.agent_accepts(operator, "Accept", operator.sign(record))
+
+        until(lambda: "covey certs renew" in json.dumps(findings(cluster, "healing.blocked")), "the size is not reported")
+        assert "no longer lists" in cluster.operator.covey("certs", "renew", "--yes")
+        until(lambda: not findings(cluster, "healing.blocked"), "the size is still reported")
+        kept = [one.serial for one in cluster.n1.record().issued if one.serial in real and one.owner == "client copy"]
+        assert kept == [connected.serial] * (kind == "covey") + [newest.serial] and app.works("/app/a") and copy.works("a")
+
+        cluster.operator.covey("certs", "revoke", "copy", "--yes")
+        if kind != "covey":
+            cluster.operator.covey("restart", "--soak=0s", "--yes")
+        with pytest.raises(grpc.RpcError) as ending:
+            list(responses)
+        assert ending.value.code() != grpc.StatusCode.DEADLINE_EXCEEDED
+
+
+@long
 def test_a_rotation_judges_a_certificate_by_its_issuer(env, directory):
     """A colleague may issue one from the old CA while an interrupted rotation has switched only on its own machine."""
     cluster = Deployment(env, directory, voters=1).bootstrap()
