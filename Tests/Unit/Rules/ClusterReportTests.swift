@@ -98,6 +98,18 @@ import Testing
         return ClusterReport(inventory, ledger, named, certificates: certificates)
     }
 
+    @Test func `an authentication state that no member has reported counts as neither on nor off`() throws {
+        let document = try Fixture.document(spec: "auth: {enabled: true}")
+        var view = try Fixture.view(of: Fixture.record { $0.inventory = document })
+        func text() -> String { ClusterReport(document.inventory, view, file: "f", now: UInt64(Fixture.now) * 1_000_000_000).text }
+        #expect(text().contains("authentication is off"))
+        for name in view.members.keys { view.members[name]?.isAuthenticationUnknown = true }
+        #expect(!text().contains("authentication is off") && text().contains("NOT CHECKED") && view.members.values.mayLackAuthentication)
+        view.members["kv1"]?.isAuthenticationUnknown = false
+        view.members["kv1"]?.isAuthenticationEnabled = true
+        #expect(!text().contains("authentication") && !view.members.values.mayLackAuthentication)
+    }
+
     @Test(arguments: cases) func `the worst finding determines the health level`(_ example: Case) throws {
         let report = try report(example.views, example.certificates, example.ledgerChange)
         #expect(report.level.name == example.name && report.exitCode == example.exitCode, "\(report.text)")

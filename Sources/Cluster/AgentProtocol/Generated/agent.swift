@@ -1772,6 +1772,7 @@ package enum AgentPB {
         package var clients: AgentPB.SeenClients? = nil
         package var access: AgentPB.Access? = nil
         package var isAccessPending: Bool = false
+        package var isAuthenticationUnknown: Bool = false
 
         package init() {}
         package init(
@@ -1781,7 +1782,7 @@ package enum AgentPB {
             errors: [String] = [], readTime: UInt64 = 0, members: [AgentPB.ListedMember] = [], knowsPeers: Bool = false,
             peers: [UInt64] = [], knowsAlarms: Bool = false, alarms: [String] = [], isAuthenticationEnabled: Bool = false,
             rejection: AgentPB.MemberReport.Rejection = AgentPB.MemberReport.Rejection(rawValue: 0), clients: AgentPB.SeenClients? = nil,
-            access: AgentPB.Access? = nil, isAccessPending: Bool = false
+            access: AgentPB.Access? = nil, isAccessPending: Bool = false, isAuthenticationUnknown: Bool = false
         ) {
             self.state = state
             self.reason = reason
@@ -1808,6 +1809,7 @@ package enum AgentPB {
             self.clients = clients
             self.access = access
             self.isAccessPending = isAccessPending
+            self.isAuthenticationUnknown = isAuthenticationUnknown
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -1838,12 +1840,14 @@ package enum AgentPB {
                 case 23: try reader.read(&clients)
                 case 24: try reader.read(&access)
                 case 26: try reader.read(&isAccessPending)
+                case 27: try reader.read(&isAuthenticationUnknown)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(27, isAuthenticationUnknown)
             writer.field(26, isAccessPending)
             writer.field(24, access)
             writer.field(23, clients)
@@ -1899,6 +1903,7 @@ package enum AgentPB {
                 FieldDescriptor(23, "clients", .message({ AgentPB.SeenClients.descriptor }), .explicit),
                 FieldDescriptor(24, "access", .message({ AgentPB.Access.descriptor }), .explicit),
                 FieldDescriptor(26, "is_access_pending", .bool),
+                FieldDescriptor(27, "is_authentication_unknown", .bool),
             ])
     }
 

@@ -48,7 +48,7 @@ package struct Applications {
 
     /// Whether a client may lose access if the store's users and roles are made to match `target`.
     package func reducesAccess(under target: Inventory) -> Bool {
-        guard target.enablesAuthentication || view.members.values.contains(where: \.isAuthenticationEnabled) else { return false }
+        guard target.enablesAuthentication || view.members.values.contains(where: \.mayUseAuthentication) else { return false }
         return access?.changes(to: AgentPB.Access(of: record, under: target)).contains(where: \.reducesAccess) ?? true
     }
 
@@ -223,7 +223,8 @@ package struct Applications {
             guard let successor = target.applications.first(where: { $0.name == application.name }) else {
                 let text = "the inventory no longer has it, so its credentials are revoked and its users deleted"
                 let isOpen = !view.members.values.contains(where: \.isAuthenticationEnabled)
-                let state = view.members.values.contains(where: \.isHealthy) ? "Authentication is off, so" : "If authentication is off,"
+                let isKnown = view.members.values.contains { $0.isHealthy && !$0.isAuthenticationUnknown }
+                let state = isKnown ? "Authentication is off, so" : "If authentication is off,"
                 let limit = ". \(state) it KEEPS its access if it needs no certificate, or has one that is not from Covey"
                 found.append((application.name, text + (isOpen ? limit : "")))
                 continue
@@ -317,7 +318,7 @@ package struct Applications {
     /// Who is refused because authentication is enabled, or because their user is deleted.
     private func refusals(_ target: Inventory) -> Reasons {
         let healthy = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
-        let isEnabling = target.enablesAuthentication && healthy.contains { !$0.isAuthenticationEnabled }
+        let isEnabling = target.enablesAuthentication && healthy.mayLackAuthentication
         let wanted = AgentPB.Access(of: record, under: target)
         var users = Set((access?.users ?? []).filter { !$0.roles.isEmpty }.map(\.name) + wanted.users.map(\.name) + ["root"])
         var deleted: Set<String> = []

@@ -186,11 +186,13 @@ extension ClusterReport {
                 "no recovery kit has been stored for the current CAs and backup keys: \(Remedy.exportRecoveryKit.command(file: file))"
             )
         }
-        let healthy = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false }
+        let healthy = view.members.values.filter { $0.isHealthy && $0.facts?.isLearner == false && !$0.isAuthenticationUnknown }
         let isOff = healthy.count(where: \.isAuthenticationEnabled) * 2 < healthy.count
         // An operation enables it as one of its last steps.
         if isOff, record.inventory.inventory.enablesAuthentication, runningOperation == nil {
             worsen(.authenticationOff, .degraded, "authentication is off, but the inventory enables it", .apply)
+        } else if healthy.isEmpty, votersHealthy > 0, record.inventory.inventory.enablesAuthentication {
+            notes.append("authentication was NOT CHECKED, because no member has reported its state in time")
         }
         let unrecorded = view.raftVoters.count { id in view.ledger?.members.contains { $0.memberID == id } != true }
         if unrecorded > 0 {

@@ -61,6 +61,7 @@ package struct MemberView: Sendable, Equatable {
     package var peers: Set<UInt64>?
     package var alarms: [String]?
     package var isAuthenticationEnabled = false
+    package var isAuthenticationUnknown = false
     package var clients: AgentPB.SeenClients?
     package var access: AgentPB.Access?
     package var isAccessPending = false
@@ -91,10 +92,13 @@ package struct MemberView: Sendable, Equatable {
         peers = report.knowsPeers ? Set(report.peers) : nil
         alarms = report.knowsAlarms ? report.alarms.map(\.reported) : nil
         isAuthenticationEnabled = report.isAuthenticationEnabled
+        isAuthenticationUnknown = report.isAuthenticationUnknown
         clients = report.clients?.sanitized
         access = report.access
         isAccessPending = report.isAccessPending
     }
+
+    package var mayUseAuthentication: Bool { isAuthenticationEnabled || isAuthenticationUnknown }
 
     package var runsEtcd34: Bool { facts?.version.hasPrefix("3.4.") == true }
 
@@ -122,5 +126,13 @@ extension [String: MemberView] {
     /// How many entries this member has not applied; nil if it did not report its status.
     package func lag(of name: String) -> UInt64? {
         self[name]?.facts.map { longestLog - Swift.min(longestLog, $0.appliedIndex) }
+    }
+}
+
+extension Collection<MemberView> {
+    /// Whether a healthy member says that authentication is off, or none of them says that it is on.
+    package var mayLackAuthentication: Bool {
+        let healthy = filter(\.isHealthy)
+        return healthy.contains { !$0.mayUseAuthentication } || !healthy.isEmpty && !healthy.contains(where: \.isAuthenticationEnabled)
     }
 }

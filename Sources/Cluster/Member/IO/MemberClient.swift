@@ -145,13 +145,14 @@ package final class MemberClient: Sendable {
         func lines(_ prefix: String) -> [String] { metrics?.starting(with: prefix) ?? [] }
         report.knowsPeers = metrics != nil
         report.peers = PeerConnectivity.peers(lines("etcd_network_active_peers{").joined(separator: "\n")).sorted()
-        if let line = lines("covey_auth_enabled ").first {
-            report.isAuthenticationEnabled = line.hasSuffix(" 1")
-        } else if !isLearner {
+        var usesAuthentication = lines("covey_auth_enabled ").first?.hasSuffix(" 1")
+        if usesAuthentication == nil, !isLearner {
             let versions = lines("etcd_cluster_version{").filter { $0.hasSuffix(" 1") }
             let hasAuthStatus = !versions.isEmpty && !versions.contains { $0.contains("\"3.4") || $0.contains("\"3.0") }
-            report.isAuthenticationEnabled = await isAuthenticationEnabled(hasAuthStatus: hasAuthStatus, until: deadline)
+            usesAuthentication = await isAuthenticationEnabled(hasAuthStatus: hasAuthStatus, until: deadline)
         }
+        report.isAuthenticationEnabled = usesAuthentication == true
+        report.isAuthenticationUnknown = usesAuthentication == nil
         if isOwn, !isLearner {
             // Both stay unknown if they cannot be read. Only Covey has this metric, and only it reports its clients.
             if !lines("covey_auth_enabled ").isEmpty, !credentials.isPlaintext, let page = try? await fetch("/covey/clients", seconds: 1) {
@@ -201,20 +202,20 @@ package final class MemberClient: Sendable {
         return nil
     }
 
-    /// True only if the member says so. `hasAuthStatus` must hold for the whole cluster, because etcd 3.5 puts that call into the Raft
+    /// Nil if the member does not say. `hasAuthStatus` must hold for the whole cluster, because etcd 3.5 puts that call into the Raft
     /// log, and members that still run 3.4 crash on it.
-    private func isAuthenticationEnabled(hasAuthStatus: Bool, until deadline: ContinuousClock.Instant) async -> Bool {
+    private func isAuthenticationEnabled(hasAuthStatus: Bool, until deadline: ContinuousClock.Instant) async -> Bool? {
         if hasAuthStatus {
             do throws(Failure) {
                 let response: AuthStatusResponse = try await channel.call(RPC.Auth.authStatus, AuthStatusRequest(), until: deadline)
                 return response.enabled
-            } catch { return false }
+            } catch { return nil }
         }
         // etcd 3.4 has no AuthStatus, but checks a login only if authentication is on.
         do throws(Failure) {
             let _: AuthenticateResponse = try await anonymous.call(RPC.Auth.authenticate, AuthenticateRequest(), until: deadline)
             return true
-        } catch { return error.description == EtcdError.authFailed.message }
+        } catch { return [EtcdError.authFailed.message: true, EtcdError.authNotEnabled.message: false][error.description] }
     }
 
     // MARK: Reading

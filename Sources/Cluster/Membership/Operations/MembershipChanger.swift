@@ -280,7 +280,7 @@ package struct MembershipChanger: Sendable {
     package func enableAuthentication(hasServedClients: Bool = true) async throws(OperationError) {
         var isReduced = false
         try await converge("enable-authentication", "authentication is not enabled") { view, _ in
-            if view.members.values.allSatisfy({ !$0.isHealthy || $0.isAuthenticationEnabled }) { return .done }
+            if !view.members.values.mayLackAuthentication { return .done }
             if !isReduced, hasServedClients {
                 try await ApplicationSteps(operation).noteReductionOfAccess()
                 isReduced = true

@@ -526,7 +526,7 @@ package struct ChangePlanner {
         let mayRestart = voters.count > 1 && !isMigrating && names.contains { view.agents[$0]?.needsRestart == true && !moved.contains($0) }
         // These come first, because publishing opens a recovered cluster to clients.
         var endsAccess = try planApplications()
-        if inventory.enablesAuthentication, view.members.values.contains(where: { $0.isHealthy && !$0.isAuthenticationEnabled }) {
+        if inventory.enablesAuthentication, view.members.values.mayLackAuthentication {
             if plan.kind == .nothing { plan.kind = .refresh }
             append(.enableAuthentication)
             endsAccess = true

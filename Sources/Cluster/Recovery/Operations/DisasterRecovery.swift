@@ -449,7 +449,7 @@ package struct DisasterRecovery: EmergencyProcedure {
         operation.console.log(
             "\(operation.inventory.name) is serving\(revision): \(count) \(count == 1 ? "voter" : "voters"), can lose \((count - 1) / 2). "
                 + "Existing watches must be restarted")
-        if first?.isHealthy == true, first?.isAuthenticationEnabled == false {
+        if first?.isHealthy == true, first?.mayUseAuthentication == false {
             operation.console.log("authentication is off, as it was in the restored data")
         } else if operation.inventory.engine != .covey {
             operation.console.log("RESTART every client that has a password, such as Patroni: etcd never answers an old token")

@@ -124,7 +124,7 @@ extension ClusterCommand {
 
 private func access(of name: String, _ application: Application?, _ view: ClusterView) -> String {
     if name == OperatorCertificateGrant.root { return "FULL, also with authentication on, because root is etcd's administrator" }
-    guard view.members.values.contains(where: \.isAuthenticationEnabled) else { return "full, because authentication is off" }
+    guard view.members.values.contains(where: \.mayUseAuthentication) else { return "full, because authentication is off" }
     guard let application else {
         return "that of the etcd user \(name). List it in spec.applications, or create it: \(Remedy.client(.addUser(name)))"
     }

@@ -362,7 +362,7 @@ extension OperatorSession {
     /// Only a member that serves reports whether authentication is enabled.
     private func mayAuthenticate(_ view: ClusterView) -> Bool {
         let serving = view.members.values.filter(\.isHealthy)
-        return inventory.enablesAuthentication || serving.isEmpty || serving.contains(where: \.isAuthenticationEnabled)
+        return inventory.enablesAuthentication || serving.isEmpty || serving.contains(where: \.mayUseAuthentication)
     }
 }
 
