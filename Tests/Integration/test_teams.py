@@ -864,7 +864,8 @@ def test_a_retention_policy_deletes_nothing_until_it_is_applied(env, directory):
     operator.edit("targets: {", "retention: {monthly: 1}, targets: {")
     operator.covey("backup", "prune", "--dry-run")
     assert "is not in effect" in operator.covey("backup", "prune", code=1)
-    operator.covey("apply")
+    assert "DELETES the backups" in operator.covey("apply", code=3)
+    operator.covey("apply", "--yes")
     operator.covey("backup", "prune")
 
 

@@ -23,6 +23,25 @@ import Testing
         return nil
     }
 
+    @Test func `a change that weakens the backups is a loss`() throws {
+        let key = "encryptTo: [age16zzz3tepl3r0md2qtndwujvhwwu5r5qe5jtdjkuuypp97l3z09esxhejwy]"
+        func document(_ settings: String?) throws -> InventoryDocument {
+            try Fixture.document(generation: 0, spec: settings.map { "backup: {targets: {near: /backups}, \($0)}" } ?? "")
+        }
+        let current = try document(key)
+        let view = try Fixture.view(of: Fixture.record { $0.inventory = current })
+        let cases: [String?: [String]] = [
+            nil: ["STOPS the backups"], "schedule: daily": ["STOPS ENCRYPTING the backups"],
+            "\(key), changes: 0s": ["ENDS point-in-time recovery"], "\(key), retention: {daily: 30}": [],
+            "\(key), retention: {daily: 30, monthly: 1}": ["DELETES the backups that the shorter retention does not keep"],
+        ]
+        for (settings, expected) in cases {
+            var desired = DesiredState(inventory: try document(settings).inventory)
+            desired.mayRevoke = true
+            #expect(try ChangePlanner.plan(desired, view).impact.losses.map(\.text) == expected)
+        }
+    }
+
     @Test func `a membership change lists its steps, fault tolerance and losses`() throws {
         let (dead, live) = (ChangePlan.Action.remove("kv2", id: 102, isDead: true), ChangePlan.Action.remove("kv2", id: 102, isDead: false))
         let (removal, quarantine) = (Loss.removeMember(name: "kv2", id: 102), Loss.quarantine(host: "kv2"))

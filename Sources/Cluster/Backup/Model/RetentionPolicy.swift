@@ -20,6 +20,11 @@ package struct RetentionPolicy: Equatable, Sendable {
         self.pointInTimeSeconds = pointInTimeSeconds
     }
 
+    /// In any respect.
+    package func isShorter(than other: RetentionPolicy) -> Bool {
+        hourly < other.hourly || daily < other.daily || monthly < other.monthly || pointInTimeSeconds < other.pointInTimeSeconds
+    }
+
     package struct Verdict: Equatable, Sendable {
         package var backups: [BackupName] = []
         package var changeFiles: [ChangeFileName] = []

@@ -238,6 +238,7 @@ package struct Coordinator: Sendable {
         if resuming == nil, !proposal.isImpactShown, let target = proposal.target {
             let isGradual = kind != AgentPB.Operation.recoveryKind
             impact.losses += Applications(view, now: environment.runtime.now)?.losses(under: target.inventory, isGradual: isGradual) ?? []
+            impact.losses += Loss.ofBackups(view.record?.content, under: target.inventory)
         }
         let substitutes = proposal.acceptors.isEmpty && environment.signatures.principal.isOperator ? view.substituteVoters : nil
         if substitutes != nil {

@@ -68,8 +68,9 @@ package struct ChangePlanner {
         } else {
             try planner.planBootstrap()
         }
-        if desired.undoesChanges, let index = planner.plan.steps.firstIndex(where: { $0.action == .publish }) {
-            planner.plan.steps[index].losses.append(.recentChanges)
+        if let index = planner.plan.steps.firstIndex(where: { $0.action == .publish }) {
+            if desired.undoesChanges { planner.plan.steps[index].losses.append(.recentChanges) }
+            if desired.mayRevoke { planner.plan.steps[index].losses += Loss.ofBackups(view.record?.content, under: desired.inventory) }
         }
         planner.addLossesOfApplications()
         return planner.plan

@@ -3,6 +3,7 @@
 
 import Advice
 import Formats
+import Inventory
 
 package enum Loss: Sendable, Hashable {
     case removeMember(name: String, id: UInt64)
@@ -43,6 +44,8 @@ package enum Loss: Sendable, Hashable {
     case access(of: String)
     /// The inventory file resembles an earlier one. A revert cannot be distinguished from an old branch in the same checkout.
     case recentChanges
+    /// The inventory ends the backups, their encryption, or the retention of some.
+    case weakerBackups(String)
     /// An application stops working, for the reason given.
     case application(String, String)
 
@@ -51,6 +54,19 @@ package enum Loss: Sendable, Hashable {
         Set((record?.credentials ?? []).compactMap(\.application)).sorted().map {
             .application($0, "until it has the new CA and a new certificate, and has been restarted")
         }
+    }
+
+    /// What the backups lose if `target` is put into effect.
+    package static func ofBackups(_ record: ClusterRecord?, under target: Inventory) -> [Loss] {
+        guard let record, record.activeMembership != nil, let old = record.inventory.inventory.backup else { return [] }
+        guard let new = target.backup else { return [.weakerBackups("STOPS the backups")] }
+        var losses: [Loss] = []
+        if new.recipients.isEmpty, !old.recipients.isEmpty { losses.append(.weakerBackups("STOPS ENCRYPTING the backups")) }
+        if new.changesSeconds == 0, old.changesSeconds > 0 { losses.append(.weakerBackups("ENDS point-in-time recovery")) }
+        if new.retention.isShorter(than: old.retention) {
+            losses.append(.weakerBackups("DELETES the backups that the shorter retention does not keep"))
+        }
+        return losses
     }
 
     package static let adviceForLostRevocations = "If anybody or any host has left, " + stepsAfterLostRevocations
@@ -81,6 +97,7 @@ package enum Loss: Sendable, Hashable {
         case .backups(let host): "backups of \(host)"
         case .access(let summary): "repeat \(summary)"
         case .recentChanges: "undo"
+        case .weakerBackups(let text): text.lowercased()
         case .application(let name, _): "cut off \(name)"
         case .leaveEtcd34: "leave 3.4"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
@@ -117,6 +134,7 @@ package enum Loss: Sendable, Hashable {
         case .backups(let host): "DISTRUSTS any backups that \(host) has signed, even pinned ones: restoring them needs --accept-unsigned"
         case .access(let summary): "REPEATS what a rollback has undone: \(summary)"
         case .recentChanges: "UNDOES changes that were applied recently. If the file is outdated, update your checkout instead"
+        case .weakerBackups(let text): text
         case .application(let name, let reason): "CUTS OFF \(name): \(reason)"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
         case .distrustUnknownCA: "DISTRUSTS an older client CA without waiting for its clients: their certificates stop working"
