@@ -464,7 +464,10 @@ def test_cluster_is_reclaimed_without_a_kit_and_without_an_outage(env, directory
     refused = laptop.covey("restore", "snapshot.db", "--yes", code=3)
     assert "kit import" in refused and "enroll --reclaim" in refused
 
-    assert "certs rotate-ca peer" in laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+    assert "--accept-unsigned" in laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell, code=3)
+    lost.wait_until_healthy()
+    assert "certs rotate-ca peer" in laptop.covey("host", "enroll", "--reclaim", "--yes", *cluster.remote_shell)
+    assert "the key of a trusted peer CA was lost" in laptop.covey("status", code=11)
     lost.covey("op", "pause", "--reason", "the laptop was stolen", code=3)
     lost.expect_keys()
     laptop.covey("certs", "rotate-ca", "peer", "--yes")
@@ -495,11 +498,11 @@ def test_cas_that_have_expired_are_replaced(env, directory, expired):
         assert "enroll --reclaim" in operator.covey("certs", "repair", "--yes", code=3)
         for path in operator.directory.glob(".covey/main/pki/agent-ca.*"):
             path.unlink()
-        assert "Start them" in operator.covey("host", "enroll", "--reclaim", *cluster.remote_shell, code=4)
+        assert "Start them" in operator.covey("host", "enroll", "--reclaim", "--yes", *cluster.remote_shell, code=4)
     for host in cluster.hosts:
         host.start(variables=later)
     if "agent" in expired:
-        operator.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+        operator.covey("host", "enroll", "--reclaim", "--yes", *cluster.remote_shell)
 
     roles = [role for role in expired if role != "agent"]
     assert re.search("has expired.* covey certs rotate-ca (client|peer)", operator.covey("certs", "repair", "--yes", code=1).output)
@@ -526,7 +529,7 @@ def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
     assert "but the hosts report" in laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell, code=3)
     laptop.file.write_text(original)
     laptop.configure(tuning="{snapshotEntries: 77777}")
-    laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+    laptop.covey("host", "enroll", "--reclaim", "--yes", *cluster.remote_shell)
     assert "77777" not in laptop.file.read_text()
     laptop.wait_for_status("AT-RISK")
     assert "covey member remove n3" in laptop.covey("certs", "rotate-ca", "peer", "--yes", code=3)
@@ -543,13 +546,12 @@ def test_data_comes_back_although_the_ca_keys_and_the_certificates_are_lost(env,
     cluster = Deployment(env, directory, server=server_setting(env, kind), tls="{renewal: operator}").bootstrap()
     laptop = cluster.machine("laptop")
     cluster.operator.ctl("snapshot", "save", laptop.directory / "snapshot.db", host=cluster.n1)
-    laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+    laptop.covey("host", "enroll", "--reclaim", "--yes", *cluster.remote_shell)
     for host in cluster.voters:
         host.lose_data()
     assert "creates a NEW client CA" in laptop.covey("restore", "snapshot.db", "--yes")
-    laptop.wait_until_healthy()
     laptop.expect_keys()
-    assert "the rotation of the peer CA is unfinished" in laptop.covey("status")
+    assert "the rotation of the peer CA is unfinished" in laptop.covey("status", code=11)
     laptop.covey("certs", "rotate-ca", "peer", "--yes")
     assert "the rotation of the peer CA" not in laptop.covey("status", code=(0, 11))
 

@@ -1737,11 +1737,25 @@ def test_a_reclaim_ends_the_grants_and_lists_who_keeps_ca_keys(env, directory):
     cluster.add_operator("bob", "--full")
     cluster.add_operator("carol")
     laptop = cluster.machine("laptop")
-    laptop.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+    laptop.covey("host", "enroll", "--reclaim", "--yes", *cluster.remote_shell)
     listed = access(laptop)
     assert listed["operator", "bob"]["access"].startswith("CA keys (client, peer)")
     assert listed["operator", "carol"]["access"] == "data; needs a new grant for the hosts"
+    assert listed["lost CA key", "client"]["state"] == "active"
+    for role in ("peer", "client"):
+        assert f"the key of a trusted {role} CA was lost" in laptop.covey("status", code=11)
+        laptop.covey("certs", "rotate-ca", role, "--compromised", "--yes")
     laptop.wait_for_status("HEALTHY")
+    assert ("lost CA key", "client") not in access(laptop)
+
+
+def test_backups_lack_the_ca_keys_after_a_reclaim(env, directory):
+    cluster = backed_up(env, directory, voters=1)
+    cluster.operator.covey("backup", "now")
+    until(lambda: "; with the CA keys" in json.dumps(cluster.operator.status()), "the backups do not get the CA keys")
+    laptop = cluster.machine("laptop")
+    assert "covey backup now" in laptop.covey("host", "enroll", "--reclaim", "--yes", *cluster.remote_shell)
+    until(lambda: "WITHOUT the current CA keys" in json.dumps(laptop.status()), "the status does not say that they lack the keys")
 
 
 def test_an_eviction_does_not_pass_new_cas_to_an_operator_who_is_leaving(env, directory):
@@ -1850,7 +1864,7 @@ def test_a_colleague_takes_over_a_departure_without_cutting_applications_off(env
     lost.covey("operator", "revoke", "bob", "--yes", code=-signal.SIGKILL)
 
     aside = (carol.state / "main").rename(carol.directory / "aside")
-    assert "first copy it" in carol.covey("host", "enroll", "--reclaim", *cluster.remote_shell)
+    assert "first copy it" in carol.covey("host", "enroll", "--reclaim", "--yes", *cluster.remote_shell)
     shutil.copy(aside / "pki/client-ca.key", carol.state / "main/pki")
     assert cluster.n1.accepts("client", Credentials.at(lost.directory / "shop/client"))
     carol.covey("operator", "revoke", "bob", "--rotate-cas", "--yes", code=4)

@@ -170,6 +170,8 @@ struct JoinCommand {
         } else if isReclaimed {
             // The promise was signed under the lost CA, so no coordinator could verify it and choose a higher ballot.
             try FileSystem.remove(directories[host.cluster].promise)
+            // The keys that this host adds to backups are those of the lost CAs.
+            try FileSystem.remove(directories[host.cluster].encryptedCAsVersion)
         } else {
             try TrustAnchorPin(directories).repin(to: ca[0], release: release)
         }

@@ -180,6 +180,12 @@ extension ClusterReport {
                 .distrustedCA, .degraded, "the former operator \(ca.holder) has the key of a trusted \(ca.role) CA",
                 isLast ? .rotateCA(role: ca.role) : .revokeOperator(ca.holder, rotatingCAs: true))
         }
+        for role in [CARole.peer, .client] where record.openOperation == nil {
+            let trusted = VoterBundles(role, view).digests.values.joined()
+            guard record.formerHolders.contains(where: { $0.holder.isEmpty && trusted.contains($0.fingerprint) }) else { continue }
+            let text = "the key of a trusted \(role.rawValue) CA was lost, and gives anyone who has it full access to the data"
+            worsen(.distrustedCA, .degraded, text, .rotateCA(role: role.rawValue))
+        }
         if !record.pauseReason.isEmpty { notes.append("operations are paused: \(record.pauseReason)") }
         if !record.hasRecoveryKit, record.activeMembership != nil {
             notes.append(

@@ -47,6 +47,9 @@ private struct AccessList {
             add("application", String(owner.dropFirst(AgentPB.IssuedCertificate.applicationPrefix.count)), theirs, "data")
         }
         for (name, theirs) in owners where theirs[0].belongsToHost { addHost(name, theirs) }
+        for ca in record.formerHolders where ca.holder.isEmpty {
+            add("lost CA key", ca.role, state: "active", until: nil, "data; to end that: \(Remedy.rotateCA(role: ca.role))")
+        }
         addFormerAgents()
         addBackupKeys()
         addNotes()

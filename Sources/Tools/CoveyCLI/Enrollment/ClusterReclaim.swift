@@ -12,6 +12,7 @@ import Inventory
 import JSON
 import Linux
 import Operations
+import Primitives
 import Rules
 
 struct ClusterReclaim: Sendable {
@@ -59,7 +60,12 @@ struct ClusterReclaim: Sendable {
         let wanted = try enrollment.selectedHosts()
         let responses = attempt(wanted, enrollment.request)
         if !isAfterRollback { try checkVoters(responses) }
-        if !hasCAs { try storeMemberCAs(responses) }
+        if !hasCAs {
+            let console = TerminalConsole(inventory, hooks: nil, confirmation: command.flag("yes") ? .assumeYes : .prompt)
+            console.show(Impact(losses: [.agentCA]).text)
+            try blockOn { try await console.confirm(Impact(losses: [.agentCA])) }
+            try storeMemberCAs(responses)
+        }
         let caSet = try ClusterCAs.creatingIfMissing(command.directory, inventory)
         for event in caSet.events { events.log(event) }
         let enrolled = attempt(wanted.filter { responses[$0.name] != nil }) { host in
@@ -178,9 +184,15 @@ struct ClusterReclaim: Sendable {
         let grants = (view.record?.issued ?? []).filter { $0.ca == CAKind.agent.rawValue && ($0.operatorName ?? own) != own }
         // After a rollback, the agents return to this machine's CA, whose grants are valid.
         let shutOut = try coordinator.checking { try ShutOutOperators(isAfterRollback ? [] : grants, in: command.directory, inventory) }
+        let issuer = coordinator.environment.certificates
+        let lost = try (isAfterRollback ? [] : issuer?.lostCAs ?? []).map { role throws(OperationError) in
+            let store = try CARotationProcedure.store(CAKind(role), in: command.directory)
+            return AgentPB.ExposedCA(role: role.rawValue, fingerprint: Hexadecimal.encode(store.current.fingerprint))
+        }
         try await coordinator.run(
             RecordUpdate(["reclaim"], isEmergency: true) { [now = session.runtime.now] record in
                 shutOut.apply(to: &record, now: now)
+                record.formerHolders += lost.filter { !record.formerHolders.contains($0) }
                 record.setBackupCAs(backupCAs, before: store.current)
                 record.hasRecoveryKit = false
                 record.sharedCAs = []
@@ -206,6 +218,9 @@ struct ClusterReclaim: Sendable {
             }
         }
         if isAfterRollback { steps.append("\(Remedy.apply.command(file: command.file.path))   (repeats the revocations)") }
+        if session.reader.record?.inventory.inventory.backup != nil, !isAfterRollback {
+            steps.append("\(Remedy.backUpNow.command(file: command.file.path))   (earlier backups need --accept-unsigned)")
+        }
         steps.append(Remedy.exportRecoveryKit.command(file: command.file.path))
         TerminalOutput.error(
             "This machine now manages \(inventory.name). Other operators need new grants "

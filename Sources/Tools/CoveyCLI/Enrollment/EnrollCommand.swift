@@ -46,12 +46,13 @@ extension Subcommand {
                 Option(
                     "release", .text, "For a host enrolled with another CA: the token that `covey agent release` printed there."),
                 Option("reclaim", .bool, "Take over a running cluster whose CAs were lost, with a new agent CA."),
+                CommonOptions.yes,
                 HostInstaller.option,
             ]),
         unusedOptions: [
             .requires("token", "listen", "advertise", "ttl"), .conflicts("token", "remote-shell", "binary"),
             .conflicts("remote-shell", "binary"),
-            .conflicts("reclaim", "token", "release", "binary"),
+            .conflicts("reclaim", "token", "release", "binary"), .requires("reclaim", "yes"),
         ]
     ) { command in
         command.reportingFailureSync { () throws(OperationError) in
