@@ -98,6 +98,14 @@ import Testing
         return ClusterReport(inventory, ledger, named, certificates: certificates)
     }
 
+    @Test(arguments: [([-1], false), ([29], true), ([31], false), ([29, 365], false)])
+    func `a grant is announced a month before it expires`(daysLeft: [Int64], isAnnounced: Bool) throws {
+        let grants = daysLeft.map { AgentPB.IssuedCertificate(ca: "agent", owner: "operator ci", notAfter: Fixture.now + $0 * 86_400) }
+        let view = try Fixture.view(of: Fixture.record { $0.issued = grants })
+        let report = ClusterReport(try Fixture.document().inventory, view, file: "f", now: UInt64(Fixture.now) * 1_000_000_000)
+        #expect(report.notes.contains { $0.contains("the grant of ci expires") } == isAnnounced)
+    }
+
     @Test func `an authentication state that no member has reported counts as neither on nor off`() throws {
         let document = try Fixture.document(spec: "auth: {enabled: true}")
         var view = try Fixture.view(of: Fixture.record { $0.inventory = document })

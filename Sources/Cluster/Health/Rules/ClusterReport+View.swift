@@ -80,6 +80,7 @@ extension ClusterReport {
         remedies = []
         let operation = assessOperation(view)
         assessRecord(inventory, view)
+        notes += view.record?.issued.expiringGrants(now: time) ?? []
         for symptom in view.rollbackSymptoms { add(symptom) }
         assessDifferences(view)
         assessHosts(inventory, view, time: time)
@@ -581,5 +582,19 @@ extension ClusterReport.Observations {
         }
         if seen.diskSize > 0 { disks[host] = DiskCapacity(freeBytes: seen.diskFree, sizeBytes: seen.diskSize) }
         if !seen.localSettings.isEmpty { localSettings[host] = seen.localSettings }
+    }
+}
+
+extension [AgentPB.IssuedCertificate] {
+    /// A full operator renews their own certificates. The others, such as a pipeline, need somebody to act.
+    fileprivate func expiringGrants(now: Int64) -> [String] {
+        let grants = Dictionary(grouping: filter { $0.ca == CAKind.agent.rawValue }, by: \.operatorName)
+        return grants.compactMap { name, theirs -> String? in
+            guard let name, !theirs.contains(where: \.isOfFullOperator), let end = theirs.map(\.notAfter).max(),
+                (now..<now + 30 * 86_400).contains(end)
+            else { return nil }
+            let advice = "A new one begins on their machine with: \(Remedy.requestGrant(name: name))"
+            return "the grant of \(name) expires at \(UTCTime.text(end.bounded)). \(advice)"
+        }.sorted()
     }
 }
