@@ -201,6 +201,11 @@ private let child: BackupManifest = {
         #expect(verdict(listing(all, segments), windowOnly).backups.map(\.revision) == [30])
     }
 
+    @Test func `without changes, the last backup before a restore stays within the window`() {
+        let all = [manifest(10, "2026-12-18T13:00:00Z"), manifest(20, "2026-12-18T14:05:00Z"), child]
+        #expect(removed(all) == [])
+    }
+
     @Test func `the window spans timelines, and keeps pinned backups and those after a gap`() {
         let windowOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
         let times = [(1, "09:00"), (2, "10:00"), (10, "13:00"), (20, "13:40"), (30, "13:50")] as [(Int64, String)]

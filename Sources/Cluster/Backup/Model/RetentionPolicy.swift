@@ -69,6 +69,8 @@ package struct RetentionPolicy: Equatable, Sendable {
             let window = verified[(verified.lastIndex { $0.taken <= windowStart } ?? 0)...]
             guard let base = window.first else { continue }
             kept.formUnion(bases(among: window, runs))
+            // Without changes, only this one can undo the restore that has ended the timeline.
+            if runs.isEmpty, let last = window.last { kept.insert(last.name) }
             verdict.changeFiles += runs.filter { $0.precedes(base) && $0.id != listing.heartbeats[timeline]?.run }.flatMap(\.files)
         }
         verdict.backups = ascending.map(\.name).filter { !kept.contains($0) }
