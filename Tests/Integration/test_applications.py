@@ -1085,6 +1085,22 @@ def test_a_renewal_shrinks_an_oversized_record_and_a_removal_still_ends_old_conn
 
 
 @long
+def test_a_rotation_waits_for_a_connector_that_it_did_not_know_when_it_switched(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    app, idle = Connected(cluster, "app"), Copied(cluster, "idle")
+    admit(cluster, app)
+    rotate = ["certs", "rotate-ca", "client", "--yes", "--quiet-period=0s"]
+    cluster.operator.covey(*rotate, code=4)
+    # As if a colleague had admitted the connector while the rotation was interrupted.
+    first = next(one.serial for one in cluster.n1.record().issued if one.connector)
+    (serials,) = (path for path in (cluster.operator.state / "main/pki").glob("client-ca.*") if first in path.read_text())
+    serials.write_text(serials.read_text().replace(first, "00"))
+    idle.renew()
+    assert idle.works("a")
+    assert re.search(r"(?m)^ *app on web1 ", cluster.operator.covey(*rotate, code=4).output)
+
+
+@long
 def test_a_rotation_judges_a_certificate_by_its_issuer(env, directory):
     """A colleague may issue one from the old CA while an interrupted rotation has switched only on its own machine."""
     cluster = Deployment(env, directory, voters=1).bootstrap()

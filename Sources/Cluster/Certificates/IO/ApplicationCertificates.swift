@@ -157,7 +157,7 @@ package struct ApplicationCertificates {
                     seconds: application.lifetime, now: now)
                 credential.connector = id
                 credential.der = leaf.der
-                credential.cas = []
+                credential.cas = Array(credential.cas.prefix(1))
                 update.credentials.append(credential)
             }
         }

@@ -467,12 +467,8 @@ private struct CARotationSteps: Sendable {
         }
         let applications = Applications(await operation.probeMembers(isDetailed: true), now: operation.runtime.now)
         let credentials = operation.record.credentials
-        let old = try serialsOfPrevious(store)
-        // A copy with an unknown issuer may depend on the old CA, too.
-        let outdated = credentials.filter {
-            $0.notAfter > operation.runtime.now && (old.contains($0.serial) || $0.connector.isEmpty && $0.cas.isEmpty)
-        }
-        let successors = try successors(store)
+        let successors = successors(store)
+        let outdated = credentials.filter { $0.notAfter > operation.runtime.now && !successors.contains($0) }
         let replaced = outdated.filter { one in
             successors.contains { $0.owner == one.owner && $0.connector == one.connector && applications?.canSwitch(to: $0) != false }
         }
@@ -511,27 +507,25 @@ private struct CARotationSteps: Sendable {
         }
     }
 
-    /// Whether the current CA has issued it. The record does not say that for a connector's superseded certificates, or for those that
-    /// were issued without the cluster. They are neither relied on nor revoked.
-    private func isOfCurrentCA(_ credential: AgentPB.IssuedCertificate, _ store: CAStore) throws -> Bool? {
-        guard credential.der.isEmpty else { return try Certificate(der: credential.der).isSigned(by: store.current) }
-        return credential.cas.first.map { $0 == Hexadecimal.encode(store.current.fingerprint) }
+    /// Nil for a certificate of release 0.1.0, or one that was issued without the cluster. Those are neither relied on nor revoked.
+    private func isOfCurrentCA(_ credential: AgentPB.IssuedCertificate, _ store: CAStore) -> Bool? {
+        credential.cas.first.map { $0 == Hexadecimal.encode(store.current.fingerprint) }
     }
 
     /// Another operator may have used the previous CA after it was replaced here.
     private func serialsOfPrevious(_ store: CAStore) throws -> Set<String> {
-        let later = try operation.record.credentials.filter { try $0.ca == role.rawValue && isOfCurrentCA($0, store) == false }
+        let later = operation.record.credentials.filter { $0.ca == role.rawValue && isOfCurrentCA($0, store) == false }
         return try store.previousOperatorSerials().union(later.map(\.serial))
     }
 
-    private func successors(_ store: CAStore) throws -> [AgentPB.IssuedCertificate] {
-        try operation.record.credentials.filter { try $0.notAfter > operation.runtime.now && isOfCurrentCA($0, store) == true }
+    private func successors(_ store: CAStore) -> [AgentPB.IssuedCertificate] {
+        operation.record.credentials.filter { $0.notAfter > operation.runtime.now && isOfCurrentCA($0, store) == true }
     }
 
     /// etcd is about to be restarted. If the applications' old certificates were revoked afterwards, it would seem to need that again.
     private func revokeBeforeRestart(_ store: CAStore) async throws {
         guard inventory.engine != .covey, case let old = try serialsOfPrevious(store) else { return }
-        let renewed = try successors(store).map(\.owner)
+        let renewed = successors(store).map(\.owner)
         let superseded = operation.record.credentials.filter { old.contains($0.serial) && renewed.contains($0.owner) }
         if !superseded.isEmpty { try await operation.commit { [now = operation.runtime.now] in $0.revoke(superseded, now: now) } }
     }

@@ -363,7 +363,7 @@ package struct Applications {
         // The first CA of a bundle issues.
         let isNewIssuer = bundles.contains { $0.first != ca }
         let isCADropped = !bundles.joined().allSatisfy(trusted.contains)
-        let current = newest.filter { $0.notAfter > now && $0.cas.first.map(isTrusted) != false }
+        let current = newest.filter { $0.notAfter > now && (!$0.connector.isEmpty || $0.cas.first.map(isTrusted) != false) }
         var found: Reasons = current.compactMap { credential in
             guard let name = credential.application, credential.connector.isEmpty else { return nil }
             let renew = "First run \(Remedy.issueCertificate(application: name)), and give it the new files"
@@ -572,7 +572,7 @@ package struct Applications {
     }
 
     private var distrustedCredentials: [Symptom] {
-        newest.compactMap { credential in
+        newest.filter(\.connector.isEmpty).compactMap { credential in
             guard let name = credential.application, let ca = credential.cas.first, credential.notAfter > now, !isTrusted(ca) else {
                 return nil
             }
