@@ -802,6 +802,24 @@ def test_enabling_authentication_names_who_is_refused(env, directory):
     assert "CUTS OFF app: its user loses the role root" in operator.covey("apply", code=3)
 
 
+@long
+def test_the_advice_for_enabling_authentication_leads_to_its_end(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, shop = cluster.operator, Copied(cluster, "shop")
+    shop.post("/v3/kv/put", {"key": "YQ=="})
+    operator.configure(auth=AUTHENTICATION, applications="{shop: {kind: patroni, write: [/service/]}}")
+    assert "apply that WITHOUT enabling authentication" in operator.covey("apply", code=3)
+    assert "Take spec.auth out" in operator.covey("certs", "issue", "shop", code=3)
+    operator.configure(auth=None)
+    operator.covey("apply")
+    operator.configure(auth=AUTHENTICATION)
+    assert "First give it a new credential: covey certs issue shop" in operator.covey("apply", code=3)
+    shop.renew()
+    assert "only for hosts without its new credential" in operator.covey("apply", code=3)
+    operator.covey("apply", "--yes")
+    shop.put_through_gateway("/service/shop/leader")
+
+
 def test_a_move_to_external_certificates_is_announced(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app, files = Copied(cluster, "hand"), f"{directory}/kv"

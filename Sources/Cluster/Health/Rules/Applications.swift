@@ -324,18 +324,30 @@ package struct Applications {
         var deleted: Set<String> = []
         for case .deleteUser(let name) in access?.changes(to: wanted) ?? [] { deleted.insert(name) }
         users.subtract(deleted)
-        let declare = Self.adviceToDeclare
+        let guide = "docs/how-to/applications.md#enable-authentication"
+        let order = "First list it in spec.applications, apply that WITHOUT enabling authentication, and give it its credential: \(guide)"
+        let declare = isEnabling ? order : Self.adviceToDeclare
         let gateway = "it uses the JSON gateway, which then refuses a certificate with a common name"
         var found: Reasons = []
-        for credential in valid where !Credential.ended(in: record, by: target).contains(credential) {
-            let isInUse =
-                hasSeen(credential.serial) || !valid.contains { $0.owner == credential.owner && $0.notBefore > credential.notBefore }
+        // The reason of a holder's newest credential is the one that is shown.
+        for credential in valid.reversed() where !Credential.ended(in: record, by: target).contains(credential) {
+            let later = valid.drop { $0 != credential }.dropFirst()
+            let successors = later.filter { $0.owner == credential.owner && $0.notBefore >= credential.notBefore }
+            let use = seen.filter { $0.serial == credential.serial }.min { $0.age < $1.age }
+            let isInUse = successors.isEmpty || use.map { $0.age < Self.day || !successors.contains { hasSeen($0.serial) } } == true
             guard isInUse, isEnabling || deleted.contains(credential.user) else { continue }
             let name = holder(of: credential)
+            var advice = declare
+            if let use, !successors.isEmpty {
+                let when = use.age == 0 ? "is connected" : "was last used \(CertificateExpiry.span(use.age)) ago"
+                advice = "This holds only for hosts without its new credential. The earlier one \(when), at \(use.address)"
+            } else if let listed = inventory.applications.first(where: { $0.name == credential.application }), !credential.isDeclared {
+                advice = "First give it a new credential: \(Remedy.issueCertificate(application: listed.name))"
+            }
             if seen.contains(where: { $0.serial == credential.serial && $0.usesGateway }) {
-                found.append((name, "\(gateway). \(declare)"))
+                found.append((name, "\(gateway). \(advice)"))
             } else if !users.contains(credential.user) {
-                found.append((name, "there will be no user \(credential.user) with a role. \(declare)"))
+                found.append((name, "there will be no user \(credential.user) with a role. \(advice)"))
             } else if !credential.isDeclared, !hasSeen(credential.serial), !wanted.users.contains(where: { $0.name == credential.user }) {
                 found.append((name, "this happens only if \(gateway), as Patroni does. No member has seen it"))
             }

@@ -73,8 +73,10 @@ extension ClusterCommand {
         try session.coordinator.retireReplacedCAs(view.record?.content)
         let application = view.record?.inventory.inventory.applications.first { $0.name == name }
         guard application?.kind == inventory.applications.first(where: { $0.name == name })?.kind else {
+            let isEnabling = inventory.enablesAuthentication && view.record?.inventory.inventory.enablesAuthentication == false
+            let first = isEnabling ? "Take spec.auth out of it until the application has its credential, and run" : "First"
             throw OperationError(
-                .refused, text: "\(file.path) differs from the cluster about \(name). First: \(Remedy.apply.command(file: file.path))")
+                .refused, text: "\(file.path) differs from the cluster about \(name). \(first): \(Remedy.apply.command(file: file.path))")
         }
         try CredentialChange.checkMembersAcceptIssuer(session.coordinator, view)
         let caSet = try ClusterCAs(directory, inventory)
