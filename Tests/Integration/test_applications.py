@@ -1052,6 +1052,30 @@ def test_a_rotation_takes_no_expired_certificate_for_one_of_the_new_ca(env, dire
 
 
 @long
+@pytest.mark.parametrize("kind", ["covey", "etcd35"])
+def test_a_copied_password_outlasts_renewals_and_rotations_but_not_a_revocation(env, directory, kind):
+    applications = "{shop: {kind: patroni, write: [/service/]}}"
+    cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION, applications=applications, server=server_setting(env, kind))
+    operator, shop = cluster.bootstrap().operator, Copied(cluster, "shop")
+    login, rotate = shop.settings["ETCDCTL_USER"], ["certs", "rotate-ca", "client", "--yes", "--quiet-period=0s"]
+    shop.renew()
+    assert shop.settings["ETCDCTL_USER"] == login
+    operator.covey(*rotate, code=4)
+    shutil.rmtree(shop.directory / "own")
+    shop.renew()
+    assert "ETCDCTL_USER" not in shop.settings and "Keep the username" in (shop.directory / "own/patroni.yml").read_text()
+    shop.settings["ETCDCTL_USER"] = login
+    shop.put_through_gateway("/service/shop/leader")
+    until(lambda: operator.covey(*rotate, "--waive=n1", code=(0, 4)).code == 0, "the rotation does not end")
+    assert "Nothing to do" in operator.covey("apply")
+    shop.put_through_gateway("/service/shop/leader")
+
+    operator.covey("certs", "revoke", "shop", "--yes")
+    assert "NEW: put the username" in operator.covey("certs", "issue", "shop")
+    assert login.split(":")[0] not in operator.ctl("user", "list").stdout.split()
+
+
+@long
 def test_a_rotation_revokes_no_certificate_of_the_new_ca(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app, idle = Connected(cluster, "app"), Copied(cluster, "idle")

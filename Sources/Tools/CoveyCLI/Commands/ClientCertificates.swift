@@ -19,6 +19,7 @@ extension Subcommand {
                 Writes ca.crt, client.crt, client.key and env, for you to copy. Nothing renews them; `covey connect` does that.
                 If the inventory has the application NAME, it also gets the credential and the configuration of its kind. Otherwise it
                 is the etcd user NAME, which you create yourself. Earlier certificates stay valid until `covey certs revoke NAME`.
+                Patroni's password stays the same until then.
                 """,
             options: CommonOptions.standard + [
                 Option("output-dir", .text, "The directory to write to. Default: NAME."),
@@ -86,7 +87,7 @@ extension ClusterCommand {
         guard !values.isSet("lifetime") || seconds <= end - caSet.now else {
             throw OperationError(.usage, text: "--lifetime ends after the CA, which expires \(UTCTime.text(end))")
         }
-        let secret = kind.usesPassword ? try ApplicationCertificates.newPassword() : nil
+        let secret = kind.usesPassword ? try CopiedPassword(of: name, view.record?.content, keptIn: output + "/env") : nil
         var (leaf, credential) = try ApplicationCertificates(caSet).issue(
             to: name, isDeclared: application != nil, key: key, passwordHash: secret?.hash ?? "", seconds: seconds, now: caSet.now)
         credential.endpoints = try memberEndpoints()
@@ -97,7 +98,7 @@ extension ClusterCommand {
         let files = ApplicationConfiguration.Files(in: output)
         func configuration(_ kind: Application.Kind, _ files: ApplicationConfiguration.Files) -> ApplicationConfiguration {
             var configuration = ApplicationConfiguration(kind, cluster: inventory.name, endpoints: credential.endpoints, files: files)
-            configuration.login = secret.map { (credential.user, $0.password) }
+            configuration.login = secret?.text.map { (credential.user, $0) }
             return configuration
         }
         try StateDirectory.createForKeys(output)
@@ -113,14 +114,40 @@ extension ClusterCommand {
         if kind != .generic {
             let (path, place) =
                 kind == .patroni ? ("\(output)/patroni.yml", "/etc/patroni") : ("\(output)/kubeadm.yaml", "/etc/kubernetes/pki/etcd")
-            try FileSystem.write(Array(configuration(kind, .init(in: place)).text.utf8), to: path, mode: 0o600)
+            let gap = secret != nil && secret?.text == nil ? "  # Keep the username and the password that Patroni has.\n" : ""
+            try FileSystem.write(Array((configuration(kind, .init(in: place)).text + gap).utf8), to: path, mode: 0o600)
             rows.append(["settings", "\(path), for copies of the three files in \(place)"])
         }
+        if let secret { rows.append(["password", secret.notice]) }
         if values.asJSON {
             TerminalOutput.json(["name": .string(name), "notAfter": .number(leaf.notAfter), "variables": configuration(kind, files).json])
         }
         TerminalOutput.data(rows.map { $0[0] + String(repeating: " ", count: 13 - $0[0].count) + $0[1] + "\n" }.joined())
         return 0
+    }
+}
+
+/// All copied certificates of an application share one password, so that a renewal replaces only files. It ends with the last of them.
+private struct CopiedPassword {
+    let hash: String
+    /// Nil if it was made earlier, and this machine does not have it.
+    let text: String?
+    let notice: String
+
+    /// `path` is the file of variables that an earlier command may have written.
+    init(of name: String, _ record: ClusterRecord?, keptIn path: String) throws {
+        guard let earlier = record?.credentials.last(where: { $0.application == name && $0.connector.isEmpty && !$0.passwordHash.isEmpty })
+        else {
+            let new = try ApplicationCertificates.newPassword()
+            hash = new.hash
+            text = new.password
+            notice = "NEW: put the username and the password from the settings into patroni.yml on each host"
+            return
+        }
+        let variables = String(decoding: try FileSystem.readIfExists(path) ?? [], as: UTF8.self)
+        hash = earlier.passwordHash
+        text = variables.firstRange(of: earlier.user + ":").map { String(variables[$0.upperBound...].prefix(while: \.isHexDigit)) }
+        notice = "unchanged, as is the user \(earlier.user)" + (text == nil ? ". It is not on this machine, so the settings lack it" : "")
     }
 }
 

@@ -171,8 +171,9 @@ private struct Departure {
             }
         }
         if hadCAs { items.append("Store a new recovery kit: \(Remedy.exportRecoveryKit.command(file: file))") }
-        // Otherwise the rotations end all of those certificates.
-        if !hadCAs || CARotationProcedure.obstacle(.client, inventory) != nil {
+        // Otherwise the rotations end all of those credentials.
+        let hasPasswords = session.reader.record?.content.credentials.contains { $0.connector.isEmpty && !$0.passwordHash.isEmpty } == true
+        if !hadCAs || hasPasswords || CARotationProcedure.obstacle(.client, inventory) != nil {
             items.append(
                 "Revoke the applications and pipelines whose keys they have handled, and then give them new certificates: "
                     + Remedy.show(.operators).command(file: file))
