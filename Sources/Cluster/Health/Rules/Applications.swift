@@ -327,7 +327,7 @@ package struct Applications {
         let guide = "docs/how-to/applications.md#enable-authentication"
         let order = "First list it in spec.applications, apply that WITHOUT enabling authentication, and give it its credential: \(guide)"
         let declare = isEnabling ? order : Self.adviceToDeclare
-        let gateway = "it uses the JSON gateway, which then refuses a certificate with a common name"
+        let gateway = "it uses the JSON gateway, which then refuses a certificate with a common name, and so needs `kind: patroni`"
         var found: Reasons = []
         // The reason of a holder's newest credential is the one that is shown.
         for credential in valid.reversed() where !Credential.ended(in: record, by: target).contains(credential) {
@@ -337,19 +337,23 @@ package struct Applications {
             let isInUse = successors.isEmpty || use.map { $0.age < Self.day || !successors.contains { hasSeen($0.serial) } } == true
             guard isInUse, isEnabling || deleted.contains(credential.user) else { continue }
             let name = holder(of: credential)
+            let usesGateway = seen.contains { $0.serial == credential.serial && $0.usesGateway }
             var advice = declare
-            if let use, !successors.isEmpty {
-                let when = use.age == 0 ? "is connected" : "was last used \(CertificateExpiry.span(use.age)) ago"
-                advice = "This holds only for hosts without its new credential. The earlier one \(when), at \(use.address)"
-            } else if let listed = inventory.applications.first(where: { $0.name == credential.application }), !credential.isDeclared {
+            if let listed = inventory.applications.first(where: { $0.name == credential.application }),
+                listed.kind.usesPassword || !usesGateway
+            {
                 advice = "First give it a new credential: \(Remedy.issueCertificate(application: listed.name))"
+                if let use, successors.contains(where: { $0.isDeclared && $0.passwordHash.isEmpty != listed.kind.usesPassword }) {
+                    let when = use.age == 0 ? "is connected" : "was last used \(CertificateExpiry.span(use.age)) ago"
+                    advice = "This holds only for hosts without its new credential. The earlier one \(when), at \(use.address)"
+                }
             }
-            if seen.contains(where: { $0.serial == credential.serial && $0.usesGateway }) {
+            if usesGateway {
                 found.append((name, "\(gateway). \(advice)"))
             } else if !users.contains(credential.user) {
                 found.append((name, "there will be no user \(credential.user) with a role. \(advice)"))
             } else if !credential.isDeclared, !hasSeen(credential.serial), !wanted.users.contains(where: { $0.name == credential.user }) {
-                found.append((name, "this happens only if \(gateway), as Patroni does. No member has seen it"))
+                found.append((name, "this happens only if it uses the JSON gateway, as Patroni does. No member has seen it"))
             }
         }
         guard isEnabling else { return found }
