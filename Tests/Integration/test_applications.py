@@ -720,12 +720,13 @@ def test_the_loss_of_endpoints_is_announced(env, directory, kind):
     Copied(cluster, "app")
     operator.covey("kubeadm", "--skip-check")
     plan = operator.covey("member", "replace", "n1", "n2", code=3)
-    assert "CUTS OFF app" in plan and "CUTS OFF kubeadm" in plan and cluster.n2.address in plan
+    assert "CUTS OFF app" in plan and "CUTS OFF kubeadm" in plan and cluster.n2.address in plan and "RESTART it" in plan
     assert ("do not report their clients" in plan) == (kind != "covey")
 
     operator.covey("member", "replace", "n1", "n2", "--yes")
     # Looking at the endpoints does not mean that the application has them.
-    assert cluster.n2.address in operator.covey("env", "--application", "app", code=3).stdout
+    unconfirmed = operator.covey("env", "--application", "app", code=3)
+    assert cluster.n2.address in unconfirmed.stdout and "RESTART it" in unconfirmed
     assert operator.status()["level"] == "AT-RISK" and "no endpoint of app" in findings(cluster, "application.endpoints")[0]["cause"]
     while outdated := findings(cluster, "application.endpoints"):
         assert cluster.n2.address in operator.follow(outdated[0]["remedies"][0]).stdout

@@ -245,12 +245,12 @@ package struct Applications {
         guard !before.allSatisfy(after.contains) else { return [] }
         let cutOff = endpoints(among: after) { $0.contains(where: before.contains) && !$0.contains(where: after.contains) }
         var found: Reasons = cutOff.map {
-            let advice = "First add \(after.joined(separator: ",")) to its configuration, and afterwards run"
+            let advice = "First add \(after.joined(separator: ",")) to its configuration, RESTART it, and afterwards run"
             let text = "none of its endpoints stays a member. \(advice): \(Remedy.printEndpoints(application: $0.application))"
             return ($0.application, text + unusedCopies(of: $0.application))
         }
         for name in withUnknownEndpoints {
-            let advice = "Give it \(after.joined(separator: ",")), and afterwards run: \(Remedy.printEndpoints(application: name))"
+            let advice = "Give it \(after.joined(separator: ",")), RESTART it, and then run: \(Remedy.printEndpoints(application: name))"
             found.append((name, "unless it has the endpoint of a member that stays. Its endpoints were not recorded. \(advice)"))
         }
         for application in inventory.applications where !before.contains(where: after.contains) {
@@ -266,7 +266,8 @@ package struct Applications {
             found += connectors(reachingOnly: leaving).map { ($0, text) }
         }
         // A connection to a member that stays proves nothing, because a client like Patroni discovers members and forgets them again.
-        let text = "unless its configuration has a member that stays. Check that it has these endpoints: \(after.joined(separator: ","))"
+        let text =
+            "unless it has loaded the endpoint of a member that stays. Check that it was STARTED with: \(after.joined(separator: ","))"
         found += unlisted.map { ($0.label, text) }
         return found
     }
@@ -637,7 +638,7 @@ package struct Applications {
             let text = left == 0 ? "no endpoint of \(name) is a member any more" : "\(name) knows only \(left) of \(voters.count) members"
             let remedies: [Remedy] = [.printEndpoints(application: name), .revokeCertificate(application: name)]
             return Symptom(
-                .applicationEndpoints, level, "\(text). Configure it again on each host, or revoke its copied certificates", remedies)
+                .applicationEndpoints, level, "\(text). Update and restart it on each host, or revoke its copied certificates", remedies)
         }
     }
 

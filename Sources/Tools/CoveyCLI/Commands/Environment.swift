@@ -56,7 +56,9 @@ private func handOutEndpoints(_ command: ClusterCommand, _ session: OperatorSess
     var update = RecordUpdate(["env", name]) { record in
         for index in record.issued.indices where isCopiedByHand(record.issued[index]) { record.issued[index].endpoints = endpoints }
     }
-    let condition = "unless ALL of its hosts have these endpoints now. FIRST configure them: from then on, Covey protects only these"
+    let condition =
+        "unless ALL of its hosts use these endpoints now. FIRST configure them, and RESTART it there, because a reload does not read them. "
+        + "From then on, Covey protects only these"
     update.losses = [.application(name, condition)]
     try await session.coordinator.run(update, view: view)
     return 0
