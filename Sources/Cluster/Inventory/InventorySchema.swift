@@ -180,7 +180,7 @@ package enum InventorySchema {
         SettingDefinition(
             "maxFsyncP99", .duration(GoDuration.millisecond...GoDuration.second), default: "10ms",
             becomes: "the DISK safety check",
-            "The p99 WAL fsync latency of a healthy disk. Above 2.5 times this value, membership changes are refused."
+            "The p99 WAL fsync latency of a healthy disk. Above 2.5 times this value, the cluster is AT-RISK."
         ),
     ]
 
