@@ -1407,13 +1407,14 @@ def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(en
         request, response = env.methods["/etcdserverpb.Watch/Watch"]
         create = request(create_request={"key": b"/gone/secret"}).SerializeToString()
         while not is_restored.wait(0.02):
-            responses = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter([create]), timeout=300)
+            responses = channel.unary_stream("/etcdserverpb.Watch/Watch")(create, timeout=300)
             with contextlib.suppress(grpc.RpcError):
                 for one in map(response.FromString, responses):
                     if one.events:
                         return True
                     if one.canceled:
                         responses.cancel()
+                        break
         return False
 
     channel = gone.channel(options=[(f"grpc.{name}_reconnect_backoff_ms", 100) for name in ("initial", "max")])
