@@ -42,6 +42,13 @@ import Testing
         }
     }
 
+    @Test func `a plan says that a sole voter is not restarted`() throws {
+        var view = try Fixture.view([1])
+        view.agents["kv1"]?.needsRestart = true
+        let plan = try plan([1], from: view)
+        #expect(!plan.steps.contains { $0.action == .restart } && plan.notes.contains { $0.contains("covey restart") })
+    }
+
     @Test func `a membership change lists its steps, fault tolerance and losses`() throws {
         let (dead, live) = (ChangePlan.Action.remove("kv2", id: 102, isDead: true), ChangePlan.Action.remove("kv2", id: 102, isDead: false))
         let (removal, quarantine) = (Loss.removeMember(name: "kv2", id: 102), Loss.quarantine(host: "kv2"))

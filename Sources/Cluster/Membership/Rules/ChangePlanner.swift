@@ -572,6 +572,9 @@ package struct ChangePlanner {
             }
         }
         if mayRestart { append(.restart, losses: restarting.losses, tolerance: during) }
+        if voters.count == 1, plan.kind != .roll, let name = names.first(where: { view.agents[$0]?.needsRestart == true }) {
+            plan.notes.append("\(name) is the only voter, so it keeps its previous settings until you run: \(Remedy.restart(host: nil))")
+        }
         plan.unhealthyMembers = names.filter { !moved.contains($0) }.compactMap(unhealthy)
     }
 
