@@ -826,6 +826,18 @@ def test_the_advice_for_enabling_authentication_leads_to_its_end(env, directory)
     shop.put_through_gateway("/service/shop/leader")
 
 
+@pytest.mark.parametrize("kind", ENGINES)
+def test_revoking_a_certificate_that_may_be_in_use_needs_confirmation(env, directory, kind):
+    cluster = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap()
+    app, _ = Copied(cluster, "app"), Copied(cluster, "unused")
+    with app.channel() as channel:
+        responses = watch(env, channel, b"a")
+        refusal = cluster.operator.covey("certs", "revoke", "app", code=3)
+        assert "CUTS OFF app: ALL its" in refusal and ("CONNECTED NOW" in refusal) == (kind == "covey")
+        assert app.works("a") and next(responses)
+    cluster.operator.covey("certs", "revoke", "unused", code=0 if kind == "covey" else 3)
+
+
 def test_a_move_to_external_certificates_is_announced(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app, files = Copied(cluster, "hand"), f"{directory}/kv"

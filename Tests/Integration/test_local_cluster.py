@@ -114,6 +114,6 @@ def test_contexts_terminals_and_client_certificates(env, directory):
     assert "ends after the CA" in operator.covey("certs", "issue", "other", "--lifetime", "20y", code=2)
     script = ". %s/patroni/env; covey ctl --command-timeout=20s get data/00" % operator.directory
     assert "value-0" in elsewhere.run("sh", "-c", script)
-    operator.covey("certs", "revoke", "patroni")
+    operator.covey("certs", "revoke", "patroni", "--yes")
     credentials = Credentials.at(operator.directory / "patroni/client")
     until(lambda: not any(host.accepts("client", credentials) for host in production.voters), "the certificate still works")

@@ -232,7 +232,7 @@ def test_a_revocation_includes_the_certificates_from_clusters_that_share_the_cli
         cluster.operator.covey("certs", "issue", "shop", "--output-dir", output)
     foreign = Credentials.at(main.operator.directory / "of-events/client")
     assert main.n1.accepts("client", foreign)
-    main.operator.covey("certs", "revoke", "shop")
+    main.operator.covey("certs", "revoke", "shop", "--yes")
     until(lambda: not main.n1.accepts("client", foreign), "the certificate from the other cluster is still accepted")
     assert events.n1.accepts("client", foreign)
 
@@ -254,11 +254,11 @@ def test_a_revocation_includes_what_a_colleague_has_issued_in_a_cluster_that_sha
     foreign = Credentials.at(colleague.directory / "shop/client")
 
     events.n1.kill()
-    assert "may be MISSED" in main.operator.covey("certs", "revoke", "shop", code=1)
+    assert "may be MISSED" in main.operator.covey("certs", "revoke", "shop", "--yes", code=1)
     until(lambda: not main.n1.accepts("client", Credentials.at(main.operator.directory / "shop/client")), "nothing was revoked")
     assert main.n1.accepts("client", foreign)
     events.n1.start()
-    main.operator.covey("certs", "revoke", "shop")
+    main.operator.covey("certs", "revoke", "shop", "--yes")
     until(lambda: not main.n1.accepts("client", foreign), "the colleague's certificate is still accepted")
 
 
@@ -339,7 +339,7 @@ def test_a_revocation_does_not_end_a_colleagues_restore(env, directory):
     operator.before_step("timeline", "kill -9 $PPID")
     operator.covey("restore", "saved.db", "--yes", code=-9)
 
-    bob.covey("certs", "revoke", "shop", code=5)
+    bob.covey("certs", "revoke", "shop", "--yes", code=5)
     bob.covey("operator", "revoke", "carol", code=5)
     bob.covey("host", "evict", "n4", "--yes", code=5)
     assert cluster.n1.record().operation.state == "open"
@@ -497,7 +497,7 @@ def test_a_restore_from_scratch_keeps_what_was_decided_after_the_last_backup(env
     bob = production.add_operator("bob")
     for name in ("shop", "bank"):
         operator.covey("certs", "issue", name)
-    operator.covey("certs", "revoke", "shop")
+    operator.covey("certs", "revoke", "shop", "--yes")
     discarded = production.n4.intermediate("client").issue(production.directory / "root", "/CN=root")
     operator.covey("host", "evict", "n4", "--yes")
     newer = pathlib.Path(shutil.copy(env.covey, production.directory / "newer"))
@@ -535,7 +535,7 @@ def test_a_kit_has_what_a_colleague_revoked_before_its_export(env, directory, so
     outdated = shutil.copytree(rehearsal.target, production.directory / "outdated")
     discarded = production.n4.intermediate("client").issue(production.directory / "root", "/CN=root")
     bob.covey("operator", "revoke", "dave")
-    bob.covey("certs", "revoke", "shop")
+    bob.covey("certs", "revoke", "shop", "--yes")
     bob.covey("host", "evict", "n4", "--yes")
     operator.covey("kit", "export")
     operator.ctl("snapshot", "save", rehearsal.machine.directory / "saved.db", host=production.n1)
@@ -1128,7 +1128,7 @@ def test_a_revocation_in_a_copy_does_not_reach_the_original_through_a_state_dire
     Deployment(env, directory + "/staging", laptop, production.n1.record().uid, voters=1).enroll()
     production.n1.kill()
     assert "full access to it" in laptop.covey("apply", "--successor", "--yes")
-    laptop.covey("certs", "revoke", "shop")
+    laptop.covey("certs", "revoke", "shop", "--yes")
     production.n1.start()
     production.operator.wait_until_healthy(["n1"])
 
@@ -1413,7 +1413,7 @@ def test_revocations_that_a_rollback_undoes_are_found_in_the_target_and_repeated
     operator.wait_until_healthy()
     for name in ("shop", "bank"):
         operator.covey("certs", "issue", name)
-    operator.covey("certs", "revoke", "shop")
+    operator.covey("certs", "revoke", "shop", "--yes")
     operator.covey("operator", "revoke", "bob")
     operator.covey("host", "evict", "n4", "--yes")
     until(lambda: is_published(cluster, cluster.target), "the record does not reach the target")
@@ -1637,7 +1637,7 @@ def test_files_that_are_issued_while_a_rotation_waits_lack_the_old_client_ca(env
     old = Credentials.at(operator.directory / "shop/client")
     assert cluster.n1.accepts("client", old)
     operator.covey("certs", "issue", "former")
-    operator.covey("certs", "revoke", "former")
+    operator.covey("certs", "revoke", "former", "--yes")
     assert "revocation-check" not in operator.covey("certs", "rotate-ca", "client", "--yes", code=4)
     new = (operator.state / "main/pki/client-ca.crt").read_text()
 

@@ -430,7 +430,7 @@ def test_one_host_and_then_all_are_rolled_back_to_a_snapshot(site):
     for host in site.hosts:
         host.boot()
     site.wait_until_healthy()
-    site.run("covey certs issue shop && covey certs revoke shop && covey ctl put later yes")
+    site.run("covey certs issue shop && covey certs revoke shop --yes && covey ctl put later yes")
 
     use_snapshot(site.hosts[0], of=site.hosts[0])
     site.hosts[0].boot()

@@ -49,8 +49,22 @@ extension Subcommand {
             guard !copies.isEmpty else { throw OperationError(.refused, text: "no certificate was issued by hand, and " + notice) }
             session.console.log("! " + notice)
         }
-        return try await owners.revoke(copies, of: name, commandName: command.name, view)
+        let losses = lossesOfRevoking(copies.filter { $0.revoked == 0 }, of: name, view)
+        return try await owners.revoke(copies, of: name, losses: losses, commandName: command.name, view)
     }
+}
+
+/// The user may mean only an earlier certificate, so this needs confirmation unless the members show that none is in use.
+private func lossesOfRevoking(_ copies: [AgentPB.IssuedCertificate], of name: String, _ view: ClusterView) -> [Loss] {
+    let reports = view.members.values.compactMap(\.clients)
+    let uses = reports.flatMap(\.entries).filter { client in client.age < 86_400 && copies.contains { $0.serial == client.serial } }
+    let scope = "ALL its copied certificates are revoked, also the newest"
+    guard let last = uses.min(by: { $0.age < $1.age }) else {
+        guard !copies.isEmpty, reports.isEmpty || reports.count < view.ledger?.voters.count ?? 0 else { return [] }
+        return [.application(name, "\(scope). Not every member reports its clients, so check that none is in use")]
+    }
+    let when = last.age == 0 ? "is CONNECTED NOW" : "was last used \(CertificateExpiry.span(last.age)) ago"
+    return [.application(name, "\(scope). One \(when), at \(last.address.reported)")]
 }
 
 extension ClusterCommand {

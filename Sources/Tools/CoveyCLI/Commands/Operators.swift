@@ -235,17 +235,19 @@ struct CertificateOwners {
 
     /// Returns the exit code.
     func revoke(
-        _ theirs: [AgentPB.IssuedCertificate], of name: String, exposing cas: [AgentPB.ExposedCA] = [], commandName: String,
+        _ theirs: [AgentPB.IssuedCertificate], of name: String, exposing cas: [AgentPB.ExposedCA] = [], losses: [Loss] = [],
+        commandName: String,
         _ view: ClusterView
     )
         async throws(OperationError) -> Int32
     {
         let now = session.runtime.now
-        let update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: mayInterrupt(theirs, view)) {
+        var update = RecordUpdate(commandName.split(separator: " ").map(String.init) + [name], isEmergency: mayInterrupt(theirs, view)) {
             $0.exposedCAs = $0.exposedCAs.filter { !cas.contains($0) } + cas
             $0.revoke(theirs, now: now, endsAccess: true)
             if !cas.isEmpty { $0.formerHolders.removeAll { $0.holder == name } }
         }
+        update.losses = losses
         try await session.coordinator.run(update, view: view)
         // For recovery kits.
         do { try session.identity.caSet?.revoked.add(theirs.map { $0.revoked(at: now) }, now: now) } catch { throw OperationError(error) }
