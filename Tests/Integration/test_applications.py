@@ -821,7 +821,8 @@ def test_the_advice_for_enabling_authentication_leads_to_its_end(env, directory)
     operator.configure(auth=AUTHENTICATION)
     assert "First give it a new credential: covey certs issue shop" in operator.covey("apply", code=3)
     shop.renew()
-    assert "only for hosts without its new credential" in operator.covey("apply", code=3)
+    plan = operator.covey("apply", code=3)
+    assert "only for hosts without its new credential" in plan and "ALSO: unless it uses only keys under /service/" in plan
     operator.covey("apply", "--yes")
     shop.put_through_gateway("/service/shop/leader")
 

@@ -196,10 +196,14 @@ package struct Applications {
         return Self.losses(removals(target) + lostEndpoints(target, isGradual: isGradual) + refusals(target) + certificates)
     }
 
-    /// Keeps the first reason of each name.
+    /// One for each name, with all its reasons: a user confirms a loss whose conditions they have checked.
     private static func losses(_ reasons: Reasons) -> [Loss] {
         var names: Set<String> = []
-        return reasons.filter { names.insert($0.name).inserted }.map { .application($0.name, $0.text) }
+        return reasons.map(\.name).filter { names.insert($0).inserted }.map { name in
+            var texts: Set<String> = []
+            let own = reasons.filter { $0.name == name && texts.insert($0.text).inserted }
+            return .application(name, own.map(\.text).joined(separator: "\n    ALSO: "))
+        }
     }
 
     /// What applications lose while a voter does not serve. `period` says for how long.
@@ -330,7 +334,7 @@ package struct Applications {
         let declare = isEnabling ? order : Self.adviceToDeclare
         let gateway = "it uses the JSON gateway, which then refuses a certificate with a common name, and so needs `kind: patroni`"
         var found: Reasons = []
-        // The reason of a holder's newest credential is the one that is shown.
+        // The reason of a holder's newest credential comes first.
         for credential in valid.reversed() where !Credential.ended(in: record, by: target).contains(credential) {
             let later = valid.drop { $0 != credential }.dropFirst()
             let successors = later.filter { $0.owner == credential.owner && $0.notBefore >= credential.notBefore }
