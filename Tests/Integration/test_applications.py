@@ -827,6 +827,17 @@ def test_the_advice_for_enabling_authentication_leads_to_its_end(env, directory)
     shop.put_through_gateway("/service/shop/leader")
 
 
+@long
+def test_a_new_credential_that_nobody_has_seen_does_not_hide_the_earlier_one(env, directory):
+    cluster = Deployment(env, directory, voters=1, server=server_setting(env, "etcd35")).bootstrap()
+    shop = Copied(cluster, "shop")
+    cluster.operator.configure(applications="{shop: {kind: patroni, write: [/service/]}}")
+    cluster.operator.covey("apply", "--yes", "--soak=0s")
+    shop.renew()
+    cluster.operator.configure(auth=AUTHENTICATION)
+    assert "only for hosts without its new credential" in cluster.operator.covey("apply", code=3)
+
+
 @pytest.mark.parametrize("kind", ENGINES)
 def test_revoking_a_certificate_that_may_be_in_use_needs_confirmation(env, directory, kind):
     cluster = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap()

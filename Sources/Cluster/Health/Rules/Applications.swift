@@ -339,7 +339,7 @@ package struct Applications {
             let later = valid.drop { $0 != credential }.dropFirst()
             let successors = later.filter { $0.owner == credential.owner && $0.notBefore >= credential.notBefore }
             let use = seen.filter { $0.serial == credential.serial }.min { $0.age < $1.age }
-            let isInUse = successors.isEmpty || use.map { $0.age < Self.day || !successors.contains { hasSeen($0.serial) } } == true
+            let isInUse = use?.age ?? Self.day < Self.day || !successors.contains { hasSeen($0.serial) }
             guard isInUse, isEnabling || deleted.contains(credential.user) else { continue }
             let name = holder(of: credential)
             let usesGateway = seen.contains { $0.serial == credential.serial && $0.usesGateway }
@@ -348,9 +348,9 @@ package struct Applications {
                 listed.kind.usesPassword || !usesGateway
             {
                 advice = "First give it a new credential: \(Remedy.issueCertificate(application: listed.name))"
-                if let use, successors.contains(where: { $0.isDeclared && $0.passwordHash.isEmpty != listed.kind.usesPassword }) {
-                    let when = use.age == 0 ? "is connected" : "was last used \(CertificateExpiry.span(use.age)) ago"
-                    advice = "This holds only for hosts without its new credential. The earlier one \(when), at \(use.address)"
+                if successors.contains(where: { $0.isDeclared && $0.passwordHash.isEmpty != listed.kind.usesPassword }) {
+                    let evidence = use.map { ". The earlier one was last seen \(CertificateExpiry.span($0.age)) ago, at \($0.address)" }
+                    advice = "This holds only for hosts without its new credential" + (evidence ?? "")
                 }
             }
             if usesGateway {
