@@ -161,7 +161,8 @@ private struct CopiedPassword {
         let variables = String(decoding: try FileSystem.readIfExists(path) ?? [], as: UTF8.self)
         hash = earlier.passwordHash
         text = variables.firstRange(of: earlier.user + ":").map { String(variables[$0.upperBound...].prefix(while: \.isHexDigit)) }
-        notice = "unchanged, as is the user \(earlier.user)" + (text == nil ? ". It is not on this machine, so the settings lack it" : "")
+        let lost = ". It is not on this machine. If it is lost, end it, and repeat this: \(Remedy.revokeCertificate(application: name))"
+        notice = "unchanged, as is the user \(earlier.user)" + (text == nil ? lost : "")
     }
 }
 
