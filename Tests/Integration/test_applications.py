@@ -847,7 +847,7 @@ def test_revoking_a_certificate_that_may_be_in_use_needs_confirmation(env, direc
         refusal = cluster.operator.covey("certs", "revoke", "app", code=3)
         assert "CUTS OFF app: ALL its" in refusal and ("CONNECTED NOW" in refusal) == (kind == "covey")
         assert app.works("a") and next(responses)
-    cluster.operator.covey("certs", "revoke", "unused", code=0 if kind == "covey" else 3)
+    assert "Check that none is in use" in cluster.operator.covey("certs", "revoke", "unused", code=3)
 
 
 def test_a_move_to_external_certificates_is_announced(env, directory):

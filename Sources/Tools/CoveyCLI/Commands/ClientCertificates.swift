@@ -54,17 +54,15 @@ extension Subcommand {
     }
 }
 
-/// The user may mean only an earlier certificate, so this needs confirmation unless the members show that none is in use.
+/// The user may mean only an earlier certificate. Nothing proves that none is in use, because members forget their clients at a restart.
 private func lossesOfRevoking(_ copies: [AgentPB.IssuedCertificate], of name: String, _ view: ClusterView) -> [Loss] {
-    let reports = view.members.values.compactMap(\.clients)
-    let uses = reports.flatMap(\.entries).filter { client in client.age < 86_400 && copies.contains { $0.serial == client.serial } }
-    let scope = "ALL its copied certificates are revoked, also the newest"
-    guard let last = uses.min(by: { $0.age < $1.age }) else {
-        guard !copies.isEmpty, reports.isEmpty || reports.count < view.ledger?.voters.count ?? 0 else { return [] }
-        return [.application(name, "\(scope). Not every member reports its clients, so check that none is in use")]
+    guard !copies.isEmpty else { return [] }
+    let clients = view.members.values.flatMap { $0.clients?.entries ?? [] }
+    let last = clients.filter { client in copies.contains { $0.serial == client.serial } }.min { $0.age < $1.age }
+    let evidence = last.map {
+        "One \($0.age == 0 ? "is CONNECTED NOW" : "was last used \(CertificateExpiry.span($0.age)) ago"), at \($0.address.reported)"
     }
-    let when = last.age == 0 ? "is CONNECTED NOW" : "was last used \(CertificateExpiry.span(last.age)) ago"
-    return [.application(name, "\(scope). One \(when), at \(last.address.reported)")]
+    return [.application(name, "ALL its copied certificates are revoked, also the newest. \(evidence ?? "Check that none is in use")")]
 }
 
 extension ClusterCommand {
