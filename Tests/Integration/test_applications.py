@@ -734,6 +734,19 @@ def test_the_loss_of_endpoints_is_announced(env, directory, kind):
 
 
 @long
+def test_a_renewal_does_not_count_as_a_change_of_the_endpoints(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator, app = cluster.operator, Copied(cluster, "app")
+    operator.covey("member", "replace", "n1", "n2", "--yes")
+    assert "the ENDPOINTS have changed" in operator.covey("certs", "issue", "app")
+    rotate = ["certs", "rotate-ca", "client", "--yes", "--quiet-period=0s"]
+    operator.covey(*rotate, code=4)
+    app.renew()
+    until(lambda: app.works("a") and operator.covey(*rotate, code=(0, 4)).code == 0, "the rotation does not end")
+    assert "no endpoint of app" in findings(cluster, "application.endpoints")[0]["cause"]
+
+
+@long
 def test_draining_the_only_endpoint_is_announced(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app = Copied(cluster, "app")
