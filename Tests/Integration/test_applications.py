@@ -806,7 +806,7 @@ def test_enabling_authentication_names_who_is_refused(env, directory):
     shop = Copied(cluster, "shop")
     operator.configure(auth=AUTHENTICATION)
     plan = operator.covey("apply", code=3)
-    assert "CUTS OFF shop: unless it uses only keys under /service/" in plan and "CUTS OFF k8s: unless" in plan
+    assert "unless it uses only keys under /service/" in plan and "CUTS OFF k8s: unless" in plan
     operator.covey("apply", "--yes")
     operator.covey("kubeadm")
     shop.put_through_gateway("/service/shop/leader")
@@ -836,6 +836,7 @@ def test_the_advice_for_enabling_authentication_leads_to_its_end(env, directory)
     shop.renew()
     plan = operator.covey("apply", code=3)
     assert "only for hosts without its new credential" in plan and "ALSO: unless it uses only keys under /service/" in plan
+    assert "unless EACH of its hosts has the username " + shop.settings["ETCDCTL_USER"].split(":")[0] in plan
     operator.covey("apply", "--yes")
     shop.put_through_gateway("/service/shop/leader")
 
@@ -1106,7 +1107,7 @@ def test_a_copied_password_outlasts_renewals_and_rotations_but_not_a_revocation(
     operator.covey(*rotate, code=4)
     shutil.rmtree(shop.directory / "own")
     shop.renew()
-    assert "ETCDCTL_USER" not in shop.settings and "Keep the username" in (shop.directory / "own/patroni.yml").read_text()
+    assert "ETCDCTL_USER" not in shop.settings and "INCOMPLETE" in (shop.directory / "own/patroni.yml").read_text()
     shop.settings["ETCDCTL_USER"] = login
     shop.put_through_gateway("/service/shop/leader")
     until(lambda: operator.covey(*rotate, "--waive=n1", code=(0, 4)).code == 0, "the rotation does not end")

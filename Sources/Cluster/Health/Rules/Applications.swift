@@ -362,6 +362,10 @@ package struct Applications {
             }
         }
         guard isEnabling else { return found }
+        for copy in valid where copy.connector.isEmpty && !copy.passwordHash.isEmpty {
+            let text = "unless EACH of its hosts has the username \(copy.user) and its password. Until now it has worked without them"
+            found.append((holder(of: copy), text))
+        }
         for client in unlisted where client.usesGateway || !users.contains(client.name) {
             found.append(
                 (client.label, "\(client.usesGateway ? gateway : "it needs a password, or a user of its name with a role"). \(declare)"))

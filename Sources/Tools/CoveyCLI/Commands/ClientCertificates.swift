@@ -126,7 +126,8 @@ extension ClusterCommand {
         if kind != .generic {
             let (path, place) =
                 kind == .patroni ? ("\(output)/patroni.yml", "/etc/patroni") : ("\(output)/kubeadm.yaml", "/etc/kubernetes/pki/etcd")
-            let gap = secret != nil && secret?.text == nil ? "  # Keep the username and the password that Patroni has.\n" : ""
+            let gap =
+                secret != nil && secret?.text == nil ? "  # INCOMPLETE: add the username and the password of the first patroni.yml.\n" : ""
             try FileSystem.write(Array((configuration(kind, .init(in: place)).text + gap).utf8), to: path, mode: 0o600)
             rows.append(["settings", "\(path), for copies of the three files in \(place)"])
         }
@@ -159,7 +160,9 @@ private struct CopiedPassword {
         let variables = String(decoding: try FileSystem.readIfExists(path) ?? [], as: UTF8.self)
         hash = earlier.passwordHash
         text = variables.firstRange(of: earlier.user + ":").map { String(variables[$0.upperBound...].prefix(while: \.isHexDigit)) }
-        let lost = ". It is not on this machine. If it is lost, end it, and repeat this: \(Remedy.revokeCertificate(application: name))"
+        let lost =
+            ". The settings LACK both, so copy them from an earlier patroni.yml. If the password is lost, end it, and repeat this: "
+            + Remedy.revokeCertificate(application: name).description
         notice = "unchanged, as is the user \(earlier.user)" + (text == nil ? lost : "")
     }
 }
