@@ -47,6 +47,7 @@ def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, pack
     leaving, joining = fleet.followers()[0], fleet.spare
     replacement = ("member", "replace", leaving.name, joining.name)
     # Release 0.1.0 did not record the endpoints that came with a certificate.
+    assert "ENDPOINTS may have changed" in fleet.operate("certs", "issue", "shop", f"--output-dir={fleet.directory}/renewed")
     for command in (replacement, ("host", "drain", leaving.name), ("host", "reboot", leaving.name)):
         assert "CUTS OFF shop" in fleet.operate(*command, status=3)
     fleet.operate("env", "--application", "shop", "--yes")

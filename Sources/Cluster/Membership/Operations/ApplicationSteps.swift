@@ -144,10 +144,11 @@ package struct CredentialChange: Procedure {
         guard var credential else { return proposal }
         // A renewal may replace only the files, so the application's endpoints change only when the user confirms that.
         let copies = (view.record?.content.credentials ?? []).filter { $0.owner == credential.owner && $0.connector.isEmpty }
-        if let earlier = copies.last(where: { !$0.endpoints.isEmpty }), Set(earlier.endpoints) != Set(credential.endpoints) {
+        if let earlier = copies.last, Set(earlier.endpoints) != Set(credential.endpoints) {
             credential.endpoints = earlier.endpoints
             let confirm = Remedy.printEndpoints(application: arguments[0]).command(file: coordinator.file)
-            coordinator.console.log("! the ENDPOINTS have changed too. Configure them, RESTART the application, and then run: \(confirm)")
+            let state = earlier.endpoints.isEmpty ? "may have" : "have"
+            coordinator.console.log("! the ENDPOINTS \(state) changed. Configure them, RESTART the application, and then run: \(confirm)")
         }
         proposal.change = { [credential] in $0.issued.add(credential: credential) }
         return proposal
