@@ -744,6 +744,9 @@ def test_a_renewal_does_not_count_as_a_change_of_the_endpoints(env, directory):
     app.renew()
     until(lambda: app.works("a") and operator.covey(*rotate, code=(0, 4)).code == 0, "the rotation does not end")
     assert "no endpoint of app" in findings(cluster, "application.endpoints")[0]["cause"]
+    operator.covey("certs", "revoke", "app", "--yes")
+    assert "the ENDPOINTS have changed" in operator.covey("certs", "issue", "app", "--overwrite")
+    assert "no endpoint of app" in findings(cluster, "application.endpoints")[0]["cause"]
 
 
 @long

@@ -142,8 +142,9 @@ package struct CredentialChange: Procedure {
         }
         proposal.ignoresPause = true
         guard var credential else { return proposal }
-        // A renewal may replace only the files, so the application's endpoints change only when the user confirms that.
-        let copies = (view.record?.content.credentials ?? []).filter { $0.owner == credential.owner && $0.connector.isEmpty }
+        // A renewal may replace only the files, also after a revocation. So the endpoints change only when the user confirms that.
+        let known = (view.record?.revoked ?? []).filter { !$0.endpoints.isEmpty } + (view.record?.issued ?? [])
+        let copies = known.filter { $0.owner == credential.owner && $0.connector.isEmpty }
         if let earlier = copies.last, Set(earlier.endpoints) != Set(credential.endpoints) {
             credential.endpoints = earlier.endpoints
             let confirm = Remedy.printEndpoints(application: arguments[0]).command(file: coordinator.file)
