@@ -1105,8 +1105,10 @@ def test_a_copied_password_outlasts_renewals_and_rotations_but_not_a_revocation(
     cluster = Deployment(env, directory, voters=1, auth=AUTHENTICATION, applications=applications, server=server_setting(env, kind))
     operator, shop = cluster.bootstrap().operator, Copied(cluster, "shop")
     login, rotate = shop.settings["ETCDCTL_USER"], ["certs", "rotate-ca", "client", "--yes", "--quiet-period=0s"]
-    shop.renew()
-    assert shop.settings["ETCDCTL_USER"] == login
+    for lost in ("env", "patroni.yml"):
+        (shop.directory / "own" / lost).unlink()
+        shop.renew()
+        assert shop.settings["ETCDCTL_USER"] == login
     operator.covey(*rotate, code=4)
     shutil.rmtree(shop.directory / "own")
     shop.renew()

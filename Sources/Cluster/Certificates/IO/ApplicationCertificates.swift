@@ -13,6 +13,7 @@ import Rules
 package struct ApplicationCertificates {
     /// Two for each rotation. A connector that has missed more must be connected again.
     private static let trustEntriesMax = 8
+    package static let passwordBytes = 16
 
     private let cas: ClusterCAs
 
@@ -20,7 +21,7 @@ package struct ApplicationCertificates {
 
     /// A password, and its hash as etcd stores it.
     package static func newPassword() throws(PKIError) -> (password: String, hash: String) {
-        let password = Hexadecimal.encode(SecureRandom.bytes(16))
+        let password = Hexadecimal.encode(SecureRandom.bytes(passwordBytes))
         // Nobody can guess 128 bits, so a higher cost would only slow down each login.
         guard let hash = Bcrypt(cost: Bcrypt.costs.lowerBound).hash(Array(password.utf8)) else {
             throw .library(what: "a password", reason: "cannot be hashed")

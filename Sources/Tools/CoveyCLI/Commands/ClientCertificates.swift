@@ -99,7 +99,7 @@ extension ClusterCommand {
         guard !values.isSet("lifetime") || seconds <= end - caSet.now else {
             throw OperationError(.usage, text: "--lifetime ends after the CA, which expires \(UTCTime.text(end))")
         }
-        let secret = kind.usesPassword ? try CopiedPassword(of: name, view.record?.content, keptIn: output + "/env") : nil
+        let secret = kind.usesPassword ? try CopiedPassword(of: name, view.record?.content, keptIn: output) : nil
         var (leaf, credential) = try ApplicationCertificates(caSet).issue(
             to: name, isDeclared: application != nil, key: key, passwordHash: secret?.hash ?? "", seconds: seconds, now: caSet.now)
         credential.endpoints = try memberEndpoints()
@@ -147,8 +147,8 @@ private struct CopiedPassword {
     let text: String?
     let notice: String
 
-    /// `path` is the file of variables that an earlier command may have written.
-    init(of name: String, _ record: ClusterRecord?, keptIn path: String) throws {
+    /// An earlier command may have written its files to `directory`.
+    init(of name: String, _ record: ClusterRecord?, keptIn directory: String) throws {
         guard let earlier = record?.credentials.last(where: { $0.application == name && $0.connector.isEmpty && !$0.passwordHash.isEmpty })
         else {
             let new = try ApplicationCertificates.newPassword()
@@ -157,9 +157,12 @@ private struct CopiedPassword {
             notice = "NEW: put the username and the password from the settings into patroni.yml on each host"
             return
         }
-        let variables = String(decoding: try FileSystem.readIfExists(path) ?? [], as: UTF8.self)
+        let files = try ["env", "patroni.yml"].map { try FileSystem.readIfExists("\(directory)/\($0)") ?? [] }
+        let settings = String(decoding: Array(files.joined()), as: UTF8.self)
         hash = earlier.passwordHash
-        text = variables.firstRange(of: earlier.user + ":").map { String(variables[$0.upperBound...].prefix(while: \.isHexDigit)) }
+        // In both files, the password follows the user.
+        let words = settings.firstRange(of: earlier.user).map { settings[$0.upperBound...].split { !$0.isHexDigit } } ?? []
+        text = words.first { $0.count == 2 * ApplicationCertificates.passwordBytes }.map(String.init)
         let lost =
             ". The settings LACK both, so copy them from an earlier patroni.yml. If the password is lost, end it, and repeat this: "
             + Remedy.revokeCertificate(application: name).description
