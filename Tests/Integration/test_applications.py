@@ -1115,13 +1115,26 @@ def test_a_copied_password_outlasts_renewals_and_rotations_but_not_a_revocation(
     assert "ETCDCTL_USER" not in shop.settings and "INCOMPLETE" in (shop.directory / "own/patroni.yml").read_text()
     shop.settings["ETCDCTL_USER"] = login
     shop.put_through_gateway("/service/shop/leader")
-    until(lambda: operator.covey(*rotate, "--waive=n1", code=(0, 4)).code == 0, "the rotation does not end")
+    until(lambda: operator.covey(*rotate, *(["--waive=n1,shop"] if kind != "covey" else []), code=(0, 4)).code == 0, "the rotation does not end")
     assert "Nothing to do" in operator.covey("apply")
     shop.put_through_gateway("/service/shop/leader")
 
     operator.covey("certs", "revoke", "shop", "--yes")
     assert "NEW: put the username" in operator.covey("certs", "issue", "shop")
     assert login.split(":")[0] not in operator.ctl("user", "list").stdout.split()
+
+
+@long
+@pytest.mark.parametrize("kind", ENGINES)
+def test_a_rotation_takes_no_certificate_for_installed_because_it_was_issued(env, directory, kind):
+    operator = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap().operator
+    rotate = ["certs", "rotate-ca", "client", "--yes", "--waive=n1" if kind != "covey" else "--quiet-period=0s"]
+    for _ in range(2):
+        operator.covey("certs", "issue", "app", "--overwrite")
+        operator.covey("kubeadm", *(["--skip-check"] if kind != "covey" else []))
+        waiting = operator.covey(*rotate, code=4).output.partition("STILL NEEDS")[2]
+        assert re.search(r"(?m)^ *app ", waiting) and re.search(r"(?m)^ *kubeadm ", waiting), waiting
+    assert "has replaced" in operator.covey(*rotate, "--waive=n1,app,kubeadm")
 
 
 @long

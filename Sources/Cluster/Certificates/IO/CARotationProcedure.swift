@@ -554,8 +554,9 @@ private struct CARotationSteps: Sendable {
     }
 
     private func show(_ clients: [CARotation.Client], needing ca: String) {
+        let unseen = inventory.engine == .covey ? "not with a new one" : "unknown with etcd: --waive it once it has loaded new files"
         let rows = clients.map {
-            [$0.name.reported, $0.address.reported, $0.age.map { $0 == 0 ? "now" : "\($0) s ago" } ?? "not with a new one"]
+            [$0.name.reported, $0.address.reported, $0.age.map { $0 == 0 ? "now" : "\($0) s ago" } ?? unseen]
         }
         operation.console.show(TextTable.text([["STILL NEEDS \(ca.uppercased())", "ADDRESS", "SEEN"]] + rows))
     }

@@ -30,7 +30,9 @@ package struct Applications {
         self.record = record
         self.view = view
         self.now = now
-        reports = view.members.compactMapValues { $0.isHealthy ? $0.clients : nil }
+        // Only `covey kubeadm` probes with a copy, before the application has it.
+        let copies = Set(record.credentials.filter(\.connector.isEmpty).map(\.serial))
+        reports = view.members.compactMapValues { $0.isHealthy ? $0.clients?.withoutProbes(of: copies) : nil }
     }
 
     /// The roles and users in the store; nil if no member has reported them.
@@ -96,9 +98,9 @@ package struct Applications {
         seen.contains { $0.serial == credential.serial && (!$0.isProbe || rereadsFiles(credential)) }
     }
 
-    /// Without reports, a copy is trusted to be installed. A connector's application may not know that it has a new certificate.
+    /// Without reports, nothing shows that a copy was installed, or that a connector's application has read its new files.
     package func canSwitch(to credential: AgentPB.IssuedCertificate) -> Bool {
-        seesClients ? hasAdopted(credential) : credential.connector.isEmpty || rereadsFiles(credential)
+        seesClients ? hasAdopted(credential) : !credential.connector.isEmpty && rereadsFiles(credential)
     }
 
     package func rereadsFiles(_ credential: AgentPB.IssuedCertificate) -> Bool {

@@ -99,6 +99,10 @@ extension AgentPB.SeenClients {
         }
         return Self(knownSeconds: knownSeconds.bounded, entries: entries)
     }
+
+    func withoutProbes(of serials: Set<String>) -> Self {
+        Self(knownSeconds: knownSeconds, entries: entries.filter { !$0.isProbe || !serials.contains($0.serial) })
+    }
 }
 
 extension AgentPB.DescribeResponse {

@@ -7,6 +7,7 @@ import IO
 import Linux
 import Operations
 import Protobuf
+import Transport
 
 struct KubeadmPreflight: Sendable {
     /// The highest minimum version that kubeadm 1.31 to 1.36 demands.
@@ -30,6 +31,8 @@ struct KubeadmPreflight: Sendable {
         configuration.tls = .init(
             trustedCA: certificates + "/ca.crt", certificate: certificates + "/apiserver-etcd-client.crt",
             key: certificates + "/apiserver-etcd-client.key")
+        // Otherwise the members would report that the API server has its new certificate.
+        configuration.tls?.indicatedName = VerifiedClientCertificate.probeServerName
         do throws(ClientError) {
             let client = try Client(configuration)
             defer { client.close() }

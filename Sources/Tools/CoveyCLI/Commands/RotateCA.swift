@@ -125,7 +125,7 @@ private struct ClientListing {
                 guard wantedCA.isEmpty || wantedCA == ca else { continue }
                 list.add(
                     [
-                        member, DistinguishedName.common(client.subject) + (client.isProbe ? " (its connector)" : ""), client.address, ca,
+                        member, DistinguishedName.common(client.subject) + (client.isProbe ? " (Covey's check)" : ""), client.address, ca,
                         UTCTime.text(client.notAfter),
                         client.open > 0 ? "\(client.open) connected" : "\(usage.age(client)) s ago",
                     ],
