@@ -750,6 +750,20 @@ def test_a_renewal_does_not_count_as_a_change_of_the_endpoints(env, directory):
 
 
 @long
+def test_a_new_name_does_not_count_as_a_change_of_the_endpoints(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    operator = cluster.operator
+    operator.covey("kubeadm")
+    assert "ENDPOINTS" not in operator.covey("certs", "revoke", "kubeadm", code=3)
+    operator.configure(applications="{k8s: {kind: kubernetes}}")
+    operator.covey("apply", "--yes")
+    operator.covey("member", "replace", "n1", "n2", "--yes")
+    assert "the ENDPOINTS have changed" in operator.covey("kubeadm")
+    assert "Its ENDPOINTS may be outdated" in operator.covey("certs", "revoke", "kubeadm", "--yes")
+    assert "no endpoint of k8s" in findings(cluster, "application.endpoints")[0]["cause"]
+
+
+@long
 def test_draining_the_only_endpoint_is_announced(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     app = Copied(cluster, "app")

@@ -144,8 +144,11 @@ package struct CredentialChange: Procedure {
         guard var credential else { return proposal }
         // A renewal may replace only the files, also after a revocation. So the endpoints change only when the user confirms that.
         let known = (view.record?.revoked ?? []).filter { !$0.endpoints.isEmpty } + (view.record?.issued ?? [])
-        let copies = known.filter { $0.owner == credential.owner && $0.connector.isEmpty }
-        if let earlier = copies.last, Set(earlier.endpoints) != Set(credential.endpoints) {
+        func lastCopy(of name: String?) -> AgentPB.IssuedCertificate? { known.last { $0.application == name && $0.connector.isEmpty } }
+        // The API server has another name until the inventory lists it.
+        let isKubernetes = coordinator.inventory.applications.contains { $0.name == credential.application && $0.kind == .kubernetes }
+        let unlisted = isKubernetes ? lastCopy(of: AgentPB.IssuedCertificate.kubeadm.application) : nil
+        if let earlier = lastCopy(of: credential.application) ?? unlisted, Set(earlier.endpoints) != Set(credential.endpoints) {
             credential.endpoints = earlier.endpoints
             let confirm = Remedy.printEndpoints(application: arguments[0]).command(file: coordinator.file)
             let state = earlier.endpoints.isEmpty ? "may have" : "have"

@@ -62,7 +62,13 @@ private func lossesOfRevoking(_ copies: [AgentPB.IssuedCertificate], of name: St
     let evidence = last.map {
         "One \($0.age == 0 ? "is CONNECTED NOW" : "was last used \(CertificateExpiry.span($0.age)) ago"), at \($0.address.reported)"
     }
-    return [.application(name, "ALL its copied certificates are revoked, also the newest. \(evidence ?? "Check that none is in use")")]
+    var text = "ALL its copied certificates are revoked, also the newest. \(evidence ?? "Check that none is in use")"
+    // Nothing links an application's earlier name to its new one, which is taken to have the present endpoints.
+    let present = view.record?.inventory.inventory.voters.map(\.clientURL) ?? []
+    if copies.contains(where: { $0.endpoints.isEmpty || !$0.endpoints.allSatisfy(present.contains) }) {
+        text += ". Its ENDPOINTS may be outdated. If it goes on under another name, FIRST configure the present ones, and RESTART it"
+    }
+    return [.application(name, text)]
 }
 
 extension ClusterCommand {
