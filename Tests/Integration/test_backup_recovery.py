@@ -303,12 +303,16 @@ def test_another_host_takes_over_from_a_worker_that_hangs(env, directory):
     worker = first.worker_pid()
     os.kill(worker, signal.SIGSTOP)
     until(lambda: set(cluster.backup_hosts()) - {first}, "no other host takes over", seconds=150)
+    cluster.operator.ctl("put", "data/meanwhile", "written")
+    cluster.wait_until_uploaded()
+    moment = now().strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     cluster.wait_until_uploaded()
     assert re.search(r"(\S+) +taking a backup", cluster.operator.covey("backup", "now", "--timeout", "2m").output)[1] != first.name
     assert any(first.name + ": its backup worker has not reported" in reason for reason in cluster.operator.status()["reasons"])
     os.kill(worker, signal.SIGCONT)
     until(lambda: cluster.backup_hosts() == [first], "the first host does not continue")
     cluster.wait_until_uploaded()
+    assert "written" in cluster.operator.covey("backup", "get", "--at", moment, "--key", "data/meanwhile", "-i", "key.txt").stdout
     cluster.back_up()
     cluster.operator.wait_until_healthy()
     cluster.operator.covey("backup", "verify")

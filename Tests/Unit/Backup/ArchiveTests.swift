@@ -150,21 +150,29 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         return manifest
     }
 
-    /// Writes a segment every ten revisions.
-    private func record(_ revisions: ClosedRange<Int64>, run: String, _ signer: BackupCredentials, of history: KeyHistory? = nil) throws {
+    /// Writes a segment every ten revisions. The `missed` ones are seen only together with the next.
+    private func record(
+        _ revisions: ClosedRange<Int64>, run: String, _ signer: BackupCredentials, of history: KeyHistory? = nil,
+        missed: Range<Int64> = 0..<0
+    ) throws {
+        var clock = RevisionClock()
         var buffer = ChangeBuffer(.init(timeline, host: "kv1", coveyVersion: "1"), run: run, after: revisions.lowerBound - 1)
         for revision in revisions {
-            buffer.add((history ?? story).changes.filter { $0.revision == revision }) { (time($0), $0) }
-            buffer.add(
-                .init(
-                    state: state(revision), revision: revision, index: UInt64(2 * revision), requested: time(revision),
-                    received: time(revision)))
-            guard let next = buffer.next(isDue: revision % 10 == 0, orHeartbeat: false) else { continue }
-            var header = next.header
-            header.isEncrypted = true
-            try ChangeSegment(header, content: try PackedFileWriter.pack(next.content ?? [], to: [owner.recipient]), signer).upload(
-                to: target)
-            buffer.remove(next.header)
+            guard !missed.contains(revision) else { continue }
+            let now = time(revision)
+            clock.record(revision, at: now)
+            buffer.add((history ?? story).changes.filter { $0.revision <= revision }) { (clock.moment(of: $0, now: now), $0) }
+            var checkpoint = ChangeBuffer.Checkpoint(
+                state: state(revision), revision: revision, index: UInt64(2 * revision), requested: now, received: now)
+            checkpoint.continuousSince = clock.continuousSince
+            buffer.add(checkpoint)
+            while let next = buffer.next(isDue: revision % 10 == 0, orHeartbeat: false) {
+                var header = next.header
+                header.isEncrypted = true
+                let content = try PackedFileWriter.pack(next.content ?? [], to: [owner.recipient])
+                try ChangeSegment(header, content: content, signer).upload(to: target)
+                buffer.remove(next.header)
+            }
         }
     }
 
@@ -227,6 +235,19 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         #expect(try archive.operatorFiles(of: try listing.manifests[0], with: [owner]) == [OperatorBundleFile("inventory.yaml", [65])])
         for point: RestoreChain.RestorePoint in [.revision(39), .revision(121), .moment(time(39)), .moment(time(121))] {
             #expect(throws: ArchiveError.self) { try restore(point) }
+        }
+    }
+
+    @Test func `a moment that one run has missed comes from another, or is reported as not recorded`() throws {
+        try record(41...120, run: "0c", host, missed: 76..<100)
+        for revision: Int64 in [75, 76, 85, 99, 100, 110] { #expect(try restore(.moment(time(revision))) == revision) }
+
+        for file in try listing.changeFiles where file.run == "0b" { try FileSystem.removeTree(directory("target/\(file)")) }
+        for (wanted, expected): (Int64, Int64) in [(75, 75), (85, 75), (99, 75), (100, 100), (110, 110)] {
+            let chain = try #require(try listing.chains(to: .moment(time(wanted)), in: timeline).first)
+            let restored = try archive.restore(chain, with: [owner], to: .init(named: directory("\(wanted).db")))
+            #expect(restored.point == RecoveryPoint(revision: expected, moment: time(expected)))
+            #expect(restored.isEarlier == (expected < wanted))
         }
     }
 

@@ -246,9 +246,11 @@ package final class BackupArchive {
         let wanted: BackupTimestamp? = if case .moment(let moment) = chain.restorePoint { moment } else { nil }
         // The last time up to the wanted one at which the cluster was observed.
         var observed = chain.base.taken
-        let end = try stream.read(chain) { segment throws(ArchiveError) in
+        // Another host may have been recording while this run was interrupted.
+        func resumes(_ run: ChangeRun) -> Bool { wanted.map { observed < $0 } == true && run.files[0].first <= changes.revision + 1 }
+        let end = try stream.read(chain, resumes: resumes) { segment throws(ArchiveError) in
             // One more segment is read, because the state of a revision may be recorded after later revisions.
-            let isLast = changes.isComplete || wanted.map { observed >= $0 } == true
+            let isLast = changes.isComplete && segment.header.sequence > 0 || wanted.map { observed >= $0 } == true
             try changes.add(segment, with: identities)
             if let wanted, segment.header.since <= wanted { observed = max(observed, min(segment.header.complete, wanted)) }
             return !isLast

@@ -183,6 +183,7 @@ package final class ChangeRecorder: Sendable {
                 // The changes that the state depends on must not get a later time than the state.
                 clock.record(checkpoint.revision)
                 checkpoint.received = ClusterRevisionClock.now
+                checkpoint.continuousSince = clock.continuousSince
                 buffer.withLock { [checkpoint] in $0.add(checkpoint) }
                 let isComplete = checkpoint.state.buckets.count > 1
                 let isCaughtUp = buffer.withLock { $0.isCaughtUp }

@@ -112,12 +112,16 @@ package struct ChangeStream {
     let trust: BackupTrust
 
     /// Passes each verified segment that continues the chain to `body`, until that returns false. The heartbeat follows its run.
-    func read(_ chain: RestoreChain, _ body: (ChangeSegment) throws(ArchiveError) -> Bool) throws(ArchiveError) -> End {
+    /// From then on, it reads only the runs that `resumes` selects.
+    func read(
+        _ chain: RestoreChain, resumes: (ChangeRun) -> Bool = { _ in false }, _ body: (ChangeSegment) throws(ArchiveError) -> Bool
+    ) throws(ArchiveError) -> End {
         var end = End(
             chain: chain,
             point: RecoveryPoint(revision: chain.base.facts.revision, moment: chain.base.taken), index: chain.base.facts.index,
             term: chain.base.facts.term)
-        for run in chain.runs {
+        var hasStopped = false
+        runs: for run in chain.runs where !hasStopped || resumes(run) {
             var next: Int64 = 0
             var pending = Array(run.files.reversed())
             // A hostile target could name replacements without end.
@@ -141,13 +145,16 @@ package struct ChangeStream {
                     guard segment.header.sequence == next else { continue }
                     next += 1
                     end.advance(to: segment.header)
-                    guard try body(segment) else { return end }
+                    guard try body(segment) else {
+                        hasStopped = true
+                        continue runs
+                    }
                 }
             }
             if run.isBroken { end.damage.append(run.missingSegment) }
             guard let heartbeat = chain.heartbeat, heartbeat.run == run.id, heartbeat.sequence == next, next > 0 else { continue }
             end.advance(to: heartbeat)
-            guard try body(ChangeSegment(heartbeat: heartbeat)) else { return end }
+            if try !body(ChangeSegment(heartbeat: heartbeat)) { hasStopped = true }
         }
         return end
     }

@@ -10,10 +10,9 @@ package final class ClusterRevisionClock: Sendable {
 
     static var now: BackupTimestamp { BackupTimestamp(nanoseconds: Int64(Clock.wall())) }
 
-    func record(_ revision: Int64) {
-        let now = Self.now
-        clock.withLock { $0.record(revision, at: now) }
-    }
+    var continuousSince: BackupTimestamp { clock.withLock { $0.continuousSince } }
+
+    func record(_ revision: Int64) { clock.withLock { $0.record(revision, at: Self.now) } }
 
     /// Returns a time at which `revision` is known to have existed, and the last revision that maps to the same time.
     func moment(of revision: Int64) -> (moment: BackupTimestamp, through: Int64) {

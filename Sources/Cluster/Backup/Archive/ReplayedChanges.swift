@@ -17,7 +17,7 @@ final class ReplayedChanges {
     private var sub: Int64 = 0
     /// The revision that is being read from the current segment.
     private var currentRevision: Int64 = 0
-    /// The restore point has been passed; later changes are ignored.
+    /// The restore point has been passed; later changes of the run are ignored.
     private(set) var isComplete = false
 
     /// The state according to the current run, and when it last changed.
@@ -55,6 +55,8 @@ final class ReplayedChanges {
         if segment.header.sequence == 0 {
             if run.changed >= newest.changed { newest = run }
             run = (ClusterState(), BackupTimestamp(seconds: 0))
+            // A timestamp is only an upper bound, and this run may have an earlier one for the next revision.
+            if segment.header.first <= revision + 1 { isComplete = false }
         }
         currentRevision = 0
         let packed = PackedFileReader(segment.content, name, with: segment.header.isEncrypted ? identities : nil)

@@ -22,6 +22,8 @@ package struct ChangeBuffer: Sendable {
         package var term: UInt64
         package var requested: BackupTimestamp
         package var received: BackupTimestamp
+        /// The revisions' timestamps are exact only from then on.
+        package var continuousSince = BackupTimestamp(seconds: 0)
 
         package init(
             state: ClusterState, revision: Int64, index: UInt64 = 0, term: UInt64 = 0, requested: BackupTimestamp, received: BackupTimestamp
@@ -53,6 +55,7 @@ package struct ChangeBuffer: Sendable {
     private var entry: (index: UInt64, term: UInt64) = (0, 0)
     /// The period that the open segment covers. Nil before the first checkpoint, and after a gap.
     private var observed: (since: BackupTimestamp, until: BackupTimestamp)?
+    private var observedRevision: Int64 = 0
 
     package init(_ origin: Origin, run: String, after revision: Int64) {
         (self.origin, self.run) = (origin, run)
@@ -94,6 +97,14 @@ package struct ChangeBuffer: Sendable {
     private mutating func placeCheckpoints() {
         while let checkpoint = waiting.first, checkpoint.revision <= open.last {
             waiting.removeFirst()
+            // No segment may cover a period in which the cluster changed unobserved, as while this process was suspended.
+            if let until = observed?.until, until < checkpoint.continuousSince,
+                checkpoint.revision != observedRevision || checkpoint.state != recorded
+            {
+                cut()
+                observed = nil
+            }
+            observedRevision = checkpoint.revision
             if checkpoint.state != recorded {
                 var difference = checkpoint.state.difference(from: recorded)
                 (difference.revision, difference.time) = (checkpoint.revision, checkpoint.received.nanoseconds)

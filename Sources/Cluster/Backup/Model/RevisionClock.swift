@@ -15,9 +15,18 @@ package struct RevisionClock: Sendable {
     /// Enough for one sample per second for a day, plus finer samples for recent revisions.
     package static let samplesMax = 100_000
 
+    /// The end of the last interruption of the samples. The revisions from during it have timestamps that are too late.
+    package private(set) var continuousSince = BackupTimestamp(seconds: 0)
+    private var lastSampled = BackupTimestamp(seconds: 0)
+    /// Samples are due every second.
+    private static let interruptionSeconds: Int64 = 5
+
     package init() {}
 
     package mutating func record(_ revision: Int64, at moment: BackupTimestamp) {
+        // The second case is a clock that was set back.
+        if moment.seconds - lastSampled.seconds > Self.interruptionSeconds || moment < continuousSince { continuousSince = moment }
+        lastSampled = moment
         // A lower revision comes from a lagging member.
         if let mark = samples.last, revision <= mark.revision { return }
         if samples.count == Self.samplesMax { thinOut() }
