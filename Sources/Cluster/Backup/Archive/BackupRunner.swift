@@ -360,19 +360,28 @@ package final class BackupRunner: Sendable {
         while !Task.isCancelled {
             // Cancellation ends the loop through its condition.
             try? await Task.sleep(for: .seconds(settings.backup.changesSeconds > 0 ? min(settings.backup.changesSeconds, 60) : 5))
-            guard let base = place.chain.withLock({ $0?.base }), case .verified(let since) = base.state, case let now = Self.now.seconds,
-                reportFile.targetReport(place.name).taken != nil, now < since.seconds + 60 || abs(now - checked) >= 60
+            guard let chain = place.chain.withLock({ $0 }), case let base = chain.base, case .verified(let since) = base.state,
+                case let now = Self.now.seconds, reportFile.targetReport(place.name).taken != nil,
+                now < since.seconds + 60 || abs(now - checked) >= 60
             else { continue }
             checked = now
             let isDue = reread.name != base.name || abs(now - reread.at) >= base.stored.bytes / Self.rereadBytesPerSecond
             let rereads = isDue && now - since.seconds > settings.backup.changesSeconds
             if rereads { reread = (base.name, now) }
             do throws(ArchiveError) {
-                try await place.thread.run { [settings] target throws(ArchiveError) in
+                let isPruned = try await place.thread.run { [settings] target throws(ArchiveError) in
                     let archive = BackupArchive(target, settings.credentials.trust)
-                    try archive.checkPresence(of: base)
-                    if rereads { try archive.verifyFiles(of: base) }
+                    do throws(ArchiveError) {
+                        try archive.checkPresence(of: base)
+                        if rereads { try archive.verifyFiles(of: base) }
+                        return false
+                    } catch {
+                        guard try archive.listingIfPruned(chain, after: error)?.hasPruned(base) == true else { throw error }
+                        return true
+                    }
                 }
+                // Another host has taken backups while this worker was suspended.
+                if isPruned { await refresh(place) }
             } catch {
                 // The recorder reports a target that fails, and a newer backup may have replaced this one meanwhile.
                 guard error.isDamage, place.chain.withLock({ $0?.base.name }) == base.name else { continue }
