@@ -1134,6 +1134,8 @@ def test_a_copied_password_outlasts_renewals_and_rotations_but_not_a_revocation(
     shop.put_through_gateway("/service/shop/leader")
 
     operator.covey("certs", "revoke", "shop", "--yes")
+    (shop.directory / "patroni.yml").write_text("scope: shop")
+    assert "patroni.yml exists" in operator.covey("certs", "issue", "shop", f"--output-dir={shop.directory}", code=3)
     assert "NEW: put the username" in operator.covey("certs", "issue", "shop")
     assert login.split(":")[0] not in operator.ctl("user", "list").stdout.split()
 

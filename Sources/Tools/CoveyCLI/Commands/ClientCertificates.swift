@@ -82,8 +82,10 @@ extension ClusterCommand {
     fileprivate func issueCertificate(_ session: OperatorSession) async throws -> Int32 {
         let (name, seconds) = (try applicationName(), try CommonOptions.lifetimeSeconds(values.text("lifetime")))
         let output = StateDirectory.absolute(values.isSet("output-dir") ? values.text("output-dir") : name)
-        guard try flag("overwrite") || !FileSystem.exists(output + "/client.key") else {
-            throw OperationError(.refused, text: "\(output)/client.key exists. Choose another --output-dir, or add --overwrite")
+        for file in ["client.key", "env", "patroni.yml", "kubeadm.yaml"] where !flag("overwrite") {
+            guard try !FileSystem.exists("\(output)/\(file)") else {
+                throw OperationError(.refused, text: "\(output)/\(file) exists. Choose another --output-dir, or add --overwrite")
+            }
         }
         guard session.identity.caSet != nil else { throw OperatorCertificateGrant.missingCAKeysFailure }
         let view = await session.reader.observe(.full)
