@@ -301,6 +301,7 @@ def test_another_host_takes_over_from_a_worker_that_hangs(env, directory):
     cluster = BackedUpCluster(env, directory)
     first = cluster.backup_host()
     worker = first.worker_pid()
+    cluster.wait_until_uploaded()
     os.kill(worker, signal.SIGSTOP)
     until(lambda: set(cluster.backup_hosts()) - {first}, "no other host takes over", seconds=150)
     cluster.operator.ctl("put", "data/meanwhile", "written")
