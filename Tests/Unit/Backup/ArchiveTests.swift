@@ -335,6 +335,20 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         #expect(try damage().count == 2)
     }
 
+    @Test mutating func `changes that expired before an evicted host's backup are not missing`() throws {
+        let ended = timeline
+        func isCutShort() throws -> Bool {
+            try archive.isCutShort(try archive.reach(of: try #require(try listing.chains(to: .newest, in: ended).first)), in: try listing)
+        }
+        for file in try listing.changeFiles where file.run == "0a" { try FileSystem.remove(directory("target/\(file)")) }
+        timeline = BackupTimeline(cluster: "main", id: 8)
+        try backUp(100, host)
+        #expect(try isCutShort())
+        timeline = ended
+        try backUp(66, try credentials(of: "agent:evicted", by: ca))
+        #expect(try !isCutShort())
+    }
+
     @Test mutating func `a backup of an earlier timeline supersedes nothing in the current one`() throws {
         timeline = BackupTimeline(cluster: "main", id: 8)
         try backUp(50, host)

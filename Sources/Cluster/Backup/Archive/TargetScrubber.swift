@@ -51,6 +51,11 @@ extension BackupArchive {
     package func isCutShort(_ end: ChangeStream.End, in listing: BackupListing) throws(ArchiveError) -> Bool {
         let (reached, promised) = (end.point, end.chain.promised)
         guard reached.revision < promised.revision || reached.moment < promised.moment else { return false }
+        // The changes after an older backup expire, so the remaining ones may belong to a backup that was given up.
+        let base = end.chain.base
+        let later = listing.rejected.filter { $0.manifest.name.timeline == base.name.timeline && $0.manifest.name > base.name }
+        let hasOwnChanges = end.chain.runs.contains { $0.files[0].first <= base.facts.revision + 1 }
+        if !hasOwnChanges, later.contains(where: listing.isGivenUp) { return false }
         for run in end.chain.runs where run.files[0].first <= reached.revision + 1 && run.end > reached {
             if try isGivenUp(run, in: listing) { return false }
         }
