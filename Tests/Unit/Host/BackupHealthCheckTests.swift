@@ -26,6 +26,7 @@ import Testing
         /// Whether this host takes the backups, and the age of its last report.
         var isTaking = true
         var reportAgeMinutes: Int64 = 0
+        var schedule = "hourly"
         var problem: HealthProblem?
     }
 
@@ -34,7 +35,7 @@ import Testing
         Case(minutes: 20, problem: .backupsAreGood), Case(minutes: 95, problem: .backup), Case(minutes: 155, problem: .backups),
         Case(minutes: 20, isTaking: false), Case(minutes: 165, isTaking: false),
         Case(minutes: 165, isTaking: false, reportAgeMinutes: 5), Case(minutes: 20, reportAgeMinutes: 5),
-        Case(minutes: 155, reportAgeMinutes: 150, problem: .backups),
+        Case(minutes: 155, reportAgeMinutes: 150, problem: .backups), Case(minutes: 20, schedule: "2025-01-01", problem: .backup),
     ]
 
     @Test func `one missed backup degrades the cluster, two put it at risk`() throws {
@@ -54,7 +55,7 @@ import Testing
             let place = host.paths.backups
             try FileSystem.makeDirectories(place)
             try FileSystem.write(Array(report.json.text().utf8), to: place + "/report.json", mode: 0o600)
-            let inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
+            let inventory = try InventoryFile.parse(Array(Self.text.replacing("hourly", with: one.schedule).utf8), "test").inventory
             var site = HealthCheckContext(inventory: inventory, unit: AgentPB.UnitState(), data: "", log: "")
             #expect(try BackupWorkerCheck.evaluate(site, host.machine) == nil, "a worker gets a minute for its first report")
             site.secondsWithBackups = 61

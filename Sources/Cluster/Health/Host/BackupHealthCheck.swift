@@ -26,6 +26,9 @@ enum BackupHealthCheck: HostHealthCheck {
         case .good: break
         }
         if isStale { return nil }
+        if case let schedule = backupSettings.schedule, schedule.next(after: now.seconds) == nil {
+            return HealthFinding(problem: .backup, evidence: "\(last); spec.backup.schedule has no further date: \(schedule.text)")
+        }
         if let problem { return HealthFinding(problem: .backupTarget, evidence: problem) }
         if let target = report.targets.first(where: { $0.rival != nil }), let rival = target.rival {
             return HealthFinding(
