@@ -105,6 +105,14 @@ import Testing
         #expect(again.dueKinds() != [])
     }
 
+    @Test func `the renewal of expired certificates is retried soon`() throws {
+        time.now += 40 * Self.day
+        certificates.renewalFailed("no other agent responds")
+        #expect(certificates.dueKinds() == [])
+        time.now += 20
+        #expect(certificates.dueKinds() != [])
+    }
+
     @Test func `an open operation postpones renewal until the last tenth of the lifetime`() throws {
         time.now += 22 * Self.day
         try host.begin()

@@ -215,8 +215,9 @@ package final class MemberCertificates {
         let takenOver = CARole.takenOver(by: record.target.inventory, from: record)
         let arrived = leaves.filter { $0.hasExternalUpdate && !takenOver.contains($0.kind.ca) }
         if due.isEmpty && arrived.isEmpty { failure = nil }
+        let pause = due.contains { $0.problem != nil } ? 20 : max(20, min(300, rules.lifetime / 50))
         // The clock may have been set back since the failure.
-        if let failure, abs(machine.now - failure.time) < max(20, min(300, rules.lifetime / 50)) { return [] }
+        if let failure, abs(machine.now - failure.time) < pause { return [] }
         let isBusy = record.openOperation != nil || !record.pauseReason.isEmpty
         func mayBegin(_ leaf: MemberCertificateState) -> Bool { rules.mayBegin(leaf.age, isBusy: isBusy) }
         // Certificates from the same source are renewed together.
