@@ -205,6 +205,11 @@ import Testing
         #expect(Golden.difference(ExternalTools.root + "/Units/catalog/covey.catalog", JournalMessage.catalog) == nil)
     }
 
+    /// Hardening guides set `user.max_user_namespaces` to 0.
+    @Test func `no unit needs a user namespace`() {
+        #expect(UnitFiles.all.filter { $0.text.contains("PrivateUsers") }.map(\.path) == [])
+    }
+
     @Test(
         .enabled(if: ExternalTools.required(systemdAnalyze), "needs systemd-analyze"),
         arguments: ["covey-server@.service", "covey-agent.service", "covey-health@.service", "covey-backup@.service"])

@@ -73,7 +73,6 @@ package enum UnitFiles {
 
         \(hardening)
         RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
-        PrivateUsers=yes
         ProcSubset=pid
         SystemCallFilter=@system-service
         SystemCallFilter=~@privileged @resources
@@ -169,7 +168,6 @@ package enum UnitFiles {
 
         \(hardening)
         RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
-        PrivateUsers=yes
         ProcSubset=pid
         SystemCallFilter=@system-service
         SystemCallFilter=~@privileged @resources
