@@ -129,3 +129,11 @@ def test_one_command_updates_an_existing_cluster(env, directory):
     assert "IP:" not in openssl("x509", "-in", cluster.n4.intermediate("client").certificate, "-noout", "-ext", "nameConstraints")
     assert "certs.constraints" not in operator.covey("doctor", code=range(15))
     assert cluster.server_pids() == servers
+
+
+def test_the_hosts_openssl_configuration_is_ignored(env, directory, monkeypatch):
+    configuration = os.path.join(directory, "openssl.cnf")
+    with open(configuration, "w") as file:
+        file.write("openssl_conf = init\n[init]\nalg_section = algorithms\n[algorithms]\ndefault_properties = fips=yes\n")
+    monkeypatch.setenv("OPENSSL_CONF", configuration)
+    Deployment(env, directory, voters=1).bootstrap()

@@ -16,7 +16,7 @@ import Proxies
 
 @main enum CoveyMain {
     static func main() {
-        OpenSSLExitCleanup.disableCleanup()
+        BundledOpenSSL.initialize()
         HardwareCRC32C.enable()
         var words = CommandLine.arguments
         let path = words.isEmpty ? "covey" : words.removeFirst()
