@@ -461,6 +461,19 @@ def test_members_that_are_killed_for_lack_of_memory_come_back(site):
     site.expect_intact()
 
 
+def test_the_doctor_names_a_disk_that_hangs_and_leaves_its_agent_running(site):
+    site.describe()
+    site.create()
+    site.hosts[2].freeze()
+    try:
+        for _ in range(2):
+            output = site.run("covey doctor", ANY_STATUS)
+            assert re.search(r"disk.writable kv3: .* hangs", output) and "agent.unreachable" not in output, output
+    finally:
+        site.hosts[2].thaw()
+    site.expect_intact()
+
+
 @pytest.mark.parametrize("lack", ["cpu", "disk"])
 def test_slow_hosts_do_not_block_a_replacement(site, lack):
     site.describe()

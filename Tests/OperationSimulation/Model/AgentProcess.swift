@@ -106,6 +106,8 @@ extension AgentProcess: HostRuntime {
         return work()
     }
 
+    func offload<Value: Sendable>(for limit: Duration, _ work: @escaping @Sendable () -> Value) async -> Value? { await offload(work) }
+
     func random() -> UInt64 { world.dice.next() }
     func makeExecutor(name: String) -> any SerialExecutor { SimulatedThread(world.scheduler) }
     func terminate() { if isAlive { host.crashAgent() } }

@@ -75,6 +75,9 @@ private struct TestRuntime: HostRuntime, @unchecked Sendable {
     func random() -> UInt64 { system.random() }
     func deferSignals(_ isOn: Bool) {}
     func offload<Value: Sendable>(_ work: @escaping @Sendable () -> Value) async -> Value { await system.offload(work) }
+    func offload<Value: Sendable>(for limit: Duration, _ work: @escaping @Sendable () -> Value) async -> Value? {
+        await system.offload(for: limit, work)
+    }
     func makeExecutor(name: String) -> any SerialExecutor { system.makeExecutor(name: name) }
     func crashPoint(_ point: String) {}
     func terminate() { Issue.record("the agent has exited") }

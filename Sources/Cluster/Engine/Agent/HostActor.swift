@@ -9,6 +9,7 @@ import Rules
 package actor HostActor {
     nonisolated let environment: HostEnvironment
     nonisolated let recent = RecentObservations()
+    nonisolated let diskSpeedTest: DiskSpeedTest
     private let executor: any SerialExecutor
     private let host: ManagedHost
     /// The names of the long steps whose work is in progress.
@@ -16,6 +17,7 @@ package actor HostActor {
 
     init(_ environment: HostEnvironment, _ makeHost: @Sendable () throws -> ManagedHost) rethrows {
         self.environment = environment
+        diskSpeedTest = DiskSpeedTest(environment)
         executor = environment.runtime.makeExecutor(name: "host")
         host = try makeHost()
     }

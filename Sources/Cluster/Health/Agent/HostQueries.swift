@@ -14,9 +14,13 @@ enum DescribeQuery: AgentQuery {
     static func respond(_ request: AgentPB.DescribeRequest, _ caller: Caller, _ agent: HostActor) async throws(AgentError)
         -> AgentPB.DescribeResponse
     {
-        try await agent.run { host throws(AgentError) in
+        let directory = try await agent.run { host throws(AgentError) in
             try AgentProbeLimits(host.machine).check(request, by: caller.principal)
-            var response = try host.checks.describe(request)
+            return try host.checks.directoryToMeasure(request)
+        }
+        let diskSpeed: DiskSpeedTest.Outcome? = if let directory { await agent.diskSpeedTest.run(in: directory) } else { nil }
+        return try await agent.run { host throws(AgentError) in
+            var response = try host.checks.describe(request, diskSpeed: diskSpeed)
             if !request.cluster.isEmpty, let count = host.measurements.replacedLibraries {
                 response.checks.append(host.checks.libraries(count))
             }

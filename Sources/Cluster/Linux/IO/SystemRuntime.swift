@@ -10,6 +10,8 @@ package protocol HostRuntime: Runtime {
     var isClockSynchronized: Bool { get }
     /// Runs work that blocks, without blocking the caller's thread.
     func offload<Value: Sendable>(_ work: @escaping @Sendable () -> Value) async -> Value
+    /// Nil if the work has not ended within the limit. It then goes on.
+    func offload<Value: Sendable>(for limit: Duration, _ work: @escaping @Sendable () -> Value) async -> Value?
     /// An executor whose jobs may block.
     func makeExecutor(name: String) -> any SerialExecutor
     /// Drills kill the process here, for example with COVEY_AGENT_CRASH=render/intent.
@@ -36,6 +38,18 @@ package struct SystemRuntime: HostRuntime {
 
     package var isClockSynchronized: Bool { covey_clock_is_synchronised() != 0 }
     package func offload<Value: Sendable>(_ work: @escaping @Sendable () -> Value) async -> Value { await runBlocking(work) }
+
+    package func offload<Value: Sendable>(for limit: Duration, _ work: @escaping @Sendable () -> Value) async -> Value? {
+        let results = AsyncStream.makeStream(of: Value.self)
+        Task { results.continuation.yield(await runBlocking(work)) }
+        let timer = Task {
+            await sleep(limit)
+            results.continuation.finish()
+        }
+        defer { timer.cancel() }
+        return await results.stream.first { _ in true }
+    }
+
     package func makeExecutor(name: String) -> any SerialExecutor { ThreadExecutor(name: name) }
     package func crashPoint(_ point: String) { if ProcessEnvironment["COVEY_AGENT_CRASH"] == point { kill(getpid(), SIGKILL) } }
     package func terminate() { exit(1) }

@@ -16,7 +16,15 @@ package struct PreflightChecks {
 
     package init(_ machine: Machine) { self.machine = machine }
 
-    package func describe(_ request: AgentPB.DescribeRequest) throws(AgentError) -> AgentPB.DescribeResponse {
+    /// The directory for the `DiskSpeedTest` that the request asks for. Nothing below a missing mount is written to.
+    package func directoryToMeasure(_ request: AgentPB.DescribeRequest) throws(AgentError) -> String? {
+        guard request.measureDisk, !request.cluster.isEmpty, try mountProblem(request) == nil else { return nil }
+        return parentOfData(request)
+    }
+
+    package func describe(_ request: AgentPB.DescribeRequest, diskSpeed: DiskSpeedTest.Outcome? = nil) throws(AgentError)
+        -> AgentPB.DescribeResponse
+    {
         var response = AgentPB.DescribeResponse(
             host: machine.name, version: ReleaseVersion.covey, machineId: firstLine("/etc/machine-id"), kernel: kernel,
             supervisor: machine.backend.name, wallClock: Int64(clamping: machine.runtime.wall))
@@ -31,9 +39,8 @@ package struct PreflightChecks {
         if machine.host.listenAddress != nil {
             checks.append(check("peers.source", .warn, "it is behind NAT, so its member cannot tell a peer from a clone of its machine"))
         }
-        let data = machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
-        // Nothing below a missing mount is measured, or written to.
-        if let problem = try machine.perform({ try DataMounts(machine).problem(machine.inventory, data: data) }) {
+        let data = dataDirectory(request)
+        if let problem = try mountProblem(request) {
             response.checks = checks + [check(HealthProblem.missingMount.rawValue, .fail, problem)]
             return response
         }
@@ -51,10 +58,10 @@ package struct PreflightChecks {
             // A member that runs has them.
             if !isInUse { checks += ports(request) }
         }
-        if request.measureDisk {
-            let (time, check) = diskSpeed(parent)
-            response.syncTime = time
-            checks.append(check)
+        if let diskSpeed {
+            let outcome = try readOnlyMount(parent) ?? diskSpeed
+            response.syncTime = outcome.syncTime
+            checks.append(outcome.check)
         }
         // The check `disk.space` reports an error.
         if let space = machine.disk.space(at: parent) { (response.diskFree, response.diskSize) = (space.freeBytes, space.sizeBytes) }
@@ -96,10 +103,27 @@ package struct PreflightChecks {
             Remedy.restart(host: machine.name).description)
     }
 
+    private func dataDirectory(_ request: AgentPB.DescribeRequest) -> String {
+        machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
+    }
+
+    private func mountProblem(_ request: AgentPB.DescribeRequest) throws(AgentError) -> String? {
+        try machine.perform { try DataMounts(machine).problem(machine.inventory, data: dataDirectory(request)) }
+    }
+
+    /// The agent's sandbox keeps a writable copy of a bind mount that is made read-only, but the server's will not.
+    private func readOnlyMount(_ directory: String) throws(AgentError) -> DiskSpeedTest.Outcome? {
+        guard machine.backend.name == "systemd" else { return nil }
+        let mount = try machine.perform {
+            MountTable(parsing: try machine.disk.textOrEmpty(machine.paths.root + MountTable.ofHost))
+                .mount(of: try DataMounts(machine).resolved(directory))
+        }
+        return mount?.options.contains("ro") == true ? .readOnly(directory) : nil
+    }
+
     /// The nearest existing directory above the data.
     private func parentOfData(_ request: AgentPB.DescribeRequest) -> String {
-        var path =
-            machine.paths.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(machine.cluster)" : request.dataDirectory)
+        var path = dataDirectory(request)
         while !machine.disk.mayExist(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex {
             path = String(path[..<slash])
         }
@@ -216,42 +240,6 @@ package struct PreflightChecks {
             guard error.code != EADDRNOTAVAIL else { return check("listen.address", .fail, "\(address) is not an address of this host") }
             return check("port.\(port)", .fail, "\(address): \(error.reason)", "another process is using the port; find it with: ss -ltnp")
         }
-    }
-
-    /// Writes a hundred records of the size of a log entry. Elections depend on the slowest of them.
-    private func diskSpeed(_ directory: String) -> (time: UInt64, AgentPB.Check) {
-        let path = "\(directory)/.covey-disk-check"
-        // The directory's owner might want root to write to another file, so an existing link is replaced and never followed.
-        var times: [UInt64] = []
-        do throws(SystemError) {
-            // The agent's sandbox keeps a writable copy of a bind mount that is made read-only, but the server's will not.
-            if machine.backend.name == "systemd" {
-                let mounts = MountTable(parsing: try machine.disk.textOrEmpty(machine.paths.root + MountTable.ofHost))
-                let options = mounts.mount(of: try DataMounts(machine).resolved(directory))?.options ?? []
-                if options.contains("ro") { throw SystemError("write", directory, code: EROFS) }
-            }
-            try machine.disk.write([], to: path, mode: 0o600)
-            defer { bestEffort { try machine.disk.remove(path) } }
-            let record = [UInt8](repeating: 0x5a, count: 2300)
-            for _ in 0..<100 {
-                let start = machine.runtime.monotonic
-                try machine.disk.apply(.append(path, record))
-                try machine.disk.apply(.sync(path))
-                times.append(machine.runtime.monotonic - start)
-            }
-        } catch {
-            let evidence = error.code == EROFS ? "\(directory) is mounted read-only" : "\(error)"
-            return (0, check("disk.writable", .fail, evidence))
-        }
-        times.sort()
-        let p99 = times[98]
-        let text = "p99 \(p99 / 1_000_000).\(p99 / 100_000 % 10) ms, worst \(times[99] / 1_000_000) ms in \(directory)"
-        return (
-            p99,
-            check(
-                "disk.fdatasync", p99 > 25_000_000 ? .fail : p99 > 10_000_000 ? .warn : .pass, text,
-                "fsync p99 should be at most 10 ms: use a faster or dedicated disk")
-        )
     }
 
     private func executableMountCheck() -> AgentPB.Check {
