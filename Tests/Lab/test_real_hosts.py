@@ -154,6 +154,20 @@ def test_directories_that_were_made_with_umask_077(site):
     site.expect_intact()
 
 
+def test_a_target_that_belongs_to_the_user_id_of_another_host(site):
+    for host in site.hosts:
+        sh(host, "install -d -o 2379 -m 0700 /srv/backup")
+    site.describe(None, "backup: {targets: {near: /srv/backup}}")
+    site.run("covey apply")
+    output = site.run("covey backup now", status=ANY_STATUS)
+    assert "belongs to UID 2379" in output and "the same UID on every host" in output, output
+    for host in site.hosts:
+        sh(host, f"systemctl stop {AGENT} covey-backup@main {UNIT}; usermod --uid 2379 covey; systemctl start --no-block {AGENT} {UNIT}")
+        until(lambda: host.property(AGENT, "ActiveState") == "active", 60, "the agent does not start")
+        site.run("covey apply --yes")
+    site.run("covey backup now")
+
+
 def test_a_spare_that_cannot_enter_its_log_directory_costs_no_member(site):
     site.describe()
     site.edit("storage: {", "storage: {walDir: /srv/wal/covey/main, ")

@@ -106,11 +106,26 @@ package final class DirectoryTarget: PrunableTarget {
         do throws(SystemError) { return try body() } catch { throw failure(error) }
     }
 
+    /// Each host allocates the user's ID by itself, and a share knows only the number.
+    private func otherOwner(_ error: SystemError) -> String {
+        var path = error.subject
+        while path.hasPrefix(root), path != "/" {
+            // What cannot be examined is below the directory that is closed.
+            if let owner = bestEffort({ try FileSystem.statusIfExists(path, followingLinks: false)?.user }) ?? nil {
+                guard owner != getuid(), owner != 0 else { break }
+                return ". \(path) belongs to UID \(owner), but \(user) has UID \(getuid()) here. On a share, do not change the owner: "
+                    + "give the user the same UID on every host"
+            }
+            path = FileSystem.parent(of: path)
+        }
+        return ""
+    }
+
     func failure(_ error: SystemError) -> TargetError {
         switch error.code {
         case ENOSPC, EDQUOT: self.error(.full, "\(error); free some space there, or keep fewer backups")
         case ENOENT: self.error(.missing, "\(error)")
-        case EACCES: self.error(.refused, "\(error); user \(user) must be able to enter \(root), and to write to it")
+        case EACCES: self.error(.refused, "\(error); user \(user) must be able to enter \(root), and to write to it" + otherOwner(error))
         case EPERM, EROFS: self.error(.refused, "\(error)")
         case EIO, ESTALE, ENOTCONN, EHOSTDOWN, ETIMEDOUT: self.error(.unreachable, "\(error)")
         default: self.error(.failed, "\(error)")
