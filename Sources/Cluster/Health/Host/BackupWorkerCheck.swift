@@ -30,6 +30,11 @@ enum BackupWorkerCheck: HostHealthCheck {
             return HealthFinding(problem: .backupWorker, evidence: "its backup worker has failed (\(failure)); \(journal)")
         }
         guard min(silence, member.secondsWithBackups) > silenceSecondsMax else { return nil }
+        if let space = machine.disk.space(at: machine.paths.backups), space.freeBytes < 1 << 20 {
+            let evidence =
+                "its backup worker cannot write: the disk of \(machine.displayPath(machine.paths.backups)) is full. Free some space"
+            return HealthFinding(problem: .backupWorker, evidence: evidence)
+        }
         return HealthFinding(problem: .backupWorker, evidence: "its backup worker has not reported for over a minute; \(journal)")
     }
 }
