@@ -28,6 +28,10 @@ package struct BackupSettings: Sendable, Equatable {
             hourly: Int(spec.integer("backup.retention.hourly")), daily: Int(spec.integer("backup.retention.daily")),
             monthly: Int(spec.integer("backup.retention.monthly")),
             pointInTimeSeconds: spec.integer("backup.retention.pointInTime") / GoDuration.second)
+        // The changes between two full backups are merged into one file.
+        if let first = schedule.next(after: 0), let second = schedule.next(after: first) {
+            retention.pauseSecondsMax = max(retention.pauseSecondsMax, second - first)
+        }
     }
 }
 

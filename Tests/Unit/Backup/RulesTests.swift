@@ -192,6 +192,17 @@ private let child: BackupManifest = {
         #expect(verdict(listing(all, segments)).changeFiles == [segments[0]])
     }
 
+    @Test func `a clock that jumps ahead takes only a day from the window`() {
+        let week = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 7 * 86_400)
+        let daily = (10...18).map { manifest($0, "2026-12-\($0)T14:00:00Z") }
+        #expect(week.pruningTime(listing(daily), now: now) == now)
+        let ahead = listing(daily + [manifest(19, "2026-12-28T14:00:00Z")])
+        #expect(week.pruningTime(ahead, now: at("2026-12-28T14:00:10Z")) == at("2026-12-19T15:00:10Z"))
+        #expect(week.pruningTime(ahead, now: now) == now)
+        let old = listing([manifest(1, "2025-01-01T00:00:00Z")] + daily)
+        #expect(week.pruningTime(old, now: now) == now, "a pause before the window is irrelevant")
+    }
+
     @Test func `the first backup for a new key stays, so that later moments do not need the old one`() {
         let windowOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
         var all = [(10, "13:00"), (20, "13:40"), (30, "13:50"), (40, "14:00")].map { manifest($0, "2026-12-18T\($1):00Z") }

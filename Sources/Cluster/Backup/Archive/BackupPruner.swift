@@ -19,7 +19,7 @@ package enum BackupPruner {
         if let problem = listing.unreadable.first {
             verdict = RetentionPolicy.Verdict(refusal: "\(problem); no backups are pruned until that file is removed")
         } else {
-            verdict = try planner.removable(retention, in: remover.timelines, now: now)
+            verdict = try planner.removable(retention, in: remover.timelines, now: retention.pruningTime(listing, now: now))
         }
 
         // A heartbeat without its changes would look like a loss, and so would a run without its first files.

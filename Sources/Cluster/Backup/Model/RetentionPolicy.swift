@@ -12,6 +12,8 @@ package struct RetentionPolicy: Equatable, Sendable {
     package var monthly: Int
     /// The point-in-time recovery window.
     package var pointInTimeSeconds: Int64
+    /// The most that a period without any upload counts towards the window.
+    package var pauseSecondsMax: Int64 = 25 * 3600
 
     package init(hourly: Int, daily: Int, monthly: Int, pointInTimeSeconds: Int64) {
         self.hourly = hourly
@@ -38,6 +40,21 @@ package struct RetentionPolicy: Equatable, Sendable {
         package init(backups: [BackupName] = [], changeFiles: [ChangeFileName] = [], refusal: String? = nil) {
             (self.backups, self.changeFiles, self.refusal) = (backups, changeFiles, refusal)
         }
+    }
+
+    /// The time by which to prune: `now`, less the long pauses in the window. A clock that jumps ahead looks like such a pause, and must
+    /// not expire the whole window at once.
+    package func pruningTime(_ listing: BackupListing, now: BackupTimestamp) -> BackupTimestamp {
+        let uploads = Set(listing.manifests.map(\.taken.seconds) + listing.changeFiles.map(\.complete.seconds))
+        var later = now.seconds
+        var paused: Int64 = 0
+        for upload in uploads.sorted(by: >) where upload < later {
+            // The rest of the window is no longer than a pause counts.
+            if now.seconds - later - paused + pauseSecondsMax >= pointInTimeSeconds { break }
+            paused += max(0, later - upload - pauseSecondsMax)
+            later = upload
+        }
+        return BackupTimestamp(nanoseconds: now.nanoseconds - paused * 1_000_000_000)
     }
 
     /// What has expired in these timelines, oldest first. Backups that are not authenticated neither expire nor displace others.
