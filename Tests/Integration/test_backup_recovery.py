@@ -22,6 +22,7 @@ from harness import ROOT, cleanup
 from harness.addresses import free_ports
 from harness.agents import (
     AGE_IDENTITY, AGE_RECIPIENT, OTHER_RECIPIENT, Deployment, Machine, Process, is_published, server_setting, until)
+from harness.clock import clock_library
 
 LOGIN = "--user=admin:secret"
 KEEP_ONLY_THE_NEWEST = "{hourly: 0, daily: 0, monthly: 0, pointInTime: 1s}"
@@ -317,6 +318,23 @@ def test_another_host_takes_over_from_a_worker_that_hangs(env, directory):
     cluster.back_up()
     cluster.operator.wait_until_healthy()
     cluster.operator.covey("backup", "verify")
+
+
+@pytest.mark.qualify("backups")
+def test_a_host_with_a_wrong_clock_leaves_the_backups_to_another(env, directory):
+    cluster = BackedUpCluster(env, directory)
+    first = cluster.backup_host()
+    until((first.root / "var/lib/covey-backup/main/clock").exists, "the agent has not judged its clock")
+    first.kill()
+    first.start(variables={"LD_PRELOAD": str(clock_library(cluster.directory, 10 * 86400))})
+    report = first.root / "var/lib/covey-backup/main/report.json"
+    until(lambda: "clock is not known to agree" in report.read_text(), "the worker uses its clock")
+    until(lambda: any("ahead" in reason for reason in cluster.operator.status()["reasons"]), "the clock is not reported")
+    cluster.operator.ctl("put", "data/meanwhile", "written")
+    cluster.back_up()
+    cluster.wait_until_uploaded()
+    days = {day for path in cluster.target.glob("main/*/*/*") for day in re.findall(r"(\d{8})T\d{6}", path.name)}
+    assert days and max(days) <= now().strftime("%Y%m%d")
 
 
 @pytest.mark.qualify("backups")

@@ -229,6 +229,25 @@ private let child: BackupManifest = {
     }
 }
 
+@Suite struct ClockTrustTests {
+    private var trust = ClockTrust()
+
+    private mutating func isTrusted(wall: UInt64, monotonic: UInt64) -> Bool {
+        trust.isTrusted(wall: wall * 1_000_000_000, monotonic: monotonic * 1_000_000_000)
+    }
+
+    @Test mutating func `a clock that was set is not used until the agent has judged it, or has failed to`() {
+        trust.verdict = ClockVerdict(ClockVerdict(origin: 1000, isRight: true).bytes)
+        let beforeVerdict = [isTrusted(wall: 1010, monotonic: 10), isTrusted(wall: 9011, monotonic: 11)]
+        #expect(beforeVerdict == [true, false])
+        trust.verdict = ClockVerdict(ClockVerdict(origin: 9000, isRight: false).bytes)
+        let afterVerdict = [500, 501].map { isTrusted(wall: 9000 + $0, monotonic: $0) }
+        #expect(afterVerdict == [false, false])
+        let withoutAgent = [600, 719, 720].map { isTrusted(wall: 1000 + $0, monotonic: $0) }
+        #expect(withoutAgent == [false, false, true])
+    }
+}
+
 @Suite struct HealthTests {
     @Test func `one missed backup is degraded, two are at risk`() throws {
         let schedule = try BackupSchedule("hourly")

@@ -25,7 +25,7 @@ final class BackupMemberPoller: Sendable {
 
     private let client: Client
     private let host: String
-    private let failedWorkersFile: String
+    private let directory: String
     private let timeline: BackupTimeline
     private let state = Mutex(State())
     let clock = ClusterRevisionClock()
@@ -35,14 +35,16 @@ final class BackupMemberPoller: Sendable {
     init(_ client: Client, host: String, directory: String, _ timeline: BackupTimeline) {
         self.client = client
         self.host = host
-        failedWorkersFile = directory + "/" + BackupRunner.failedWorkersName
+        self.directory = directory
         self.timeline = timeline
     }
 
     var current: State { state.withLock { $0 } }
-    var isBackupHost: Bool { state.withLock { $0.backupHost == host && $0.own != nil && !$0.isReplaced } }
+    var isBackupHost: Bool { state.withLock { $0.backupHost == host && $0.own != nil && !$0.isReplaced } && clock.isTrusted }
 
     func poll() async {
+        // There is no verdict before the worker's first run.
+        clock.accept(bestEffort { try FileSystem.read(directory + "/" + ClockVerdict.fileName) }.flatMap { ClockVerdict($0) })
         // If no member responds, the earlier state is kept.
         guard let members = try? await client.members(timeout: .seconds(5)) else { return }
         var (found, seen) = ([BackupHostElection.Member](), State())
@@ -63,7 +65,7 @@ final class BackupMemberPoller: Sendable {
             if member.name == host { seen.own = endpoint }
         }
         // Without a readable list, the election depends on the members alone.
-        let listed = bestEffort { try FileSystem.read(failedWorkersFile) } ?? []
+        let listed = bestEffort { try FileSystem.read(directory + "/" + BackupRunner.failedWorkersName) } ?? []
         let failed = Set(String(decoding: listed, as: UTF8.self).split(separator: "\n").map(String.init))
         seen.backupHost = BackupHostElection.host(found, failedWorkers: failed.subtracting([host]))
         let now = seen

@@ -154,7 +154,8 @@ package final class BackupRunner: Sendable {
                 } else {
                     for _ in 0..<Self.standbyPolls where !Task.isCancelled && !poller.isBackupHost && !poller.current.isReplaced {
                         let taker = poller.current.backupHost.map { "\($0) takes the backups" }
-                        reportFile.phase("standing by: \(taker ?? "no member is reachable")")
+                        let reason = poller.clock.isTrusted ? taker : "this host's clock is not known to agree with the others"
+                        reportFile.phase("standing by: \(reason ?? "no member is reachable")")
                         try? await Task.sleep(nanoseconds: Self.pollNanoseconds)
                         await poller.poll()
                     }

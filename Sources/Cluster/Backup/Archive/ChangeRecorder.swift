@@ -184,6 +184,8 @@ package final class ChangeRecorder: Sendable {
                 clock.record(checkpoint.revision)
                 checkpoint.received = ClusterRevisionClock.now
                 checkpoint.continuousSince = clock.continuousSince
+                // The runner is about to end this recorder.
+                guard clock.isTrusted else { throw ArchiveError.failed("this host's clock was changed") }
                 buffer.withLock { [checkpoint] in $0.add(checkpoint) }
                 let isComplete = checkpoint.state.buckets.count > 1
                 let isCaughtUp = buffer.withLock { $0.isCaughtUp }
@@ -207,7 +209,7 @@ package final class ChangeRecorder: Sendable {
                     try await confirm(segment)
                     unconfirmed = nil
                 }
-                guard let next = buffer.withLock({ $0.next(isDue: age >= interval, orHeartbeat: isQuiet) }) else {
+                guard clock.isTrusted, let next = buffer.withLock({ $0.next(isDue: age >= interval, orHeartbeat: isQuiet) }) else {
                     await sleep(Self.pause)
                     continue
                 }
