@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import ctypes
 import dataclasses
 import datetime
 import fcntl
@@ -628,6 +629,26 @@ def back_up_until_pruned(cluster, files):
         return not any(file.exists() for file in files)
     assert files
     until(is_pruned, "the hosts do not prune their own backups")
+
+
+@pytest.mark.qualify("backups")
+def test_a_share_that_hangs_does_not_hide_the_other_target(env, directory):
+    cluster = BackedUpCluster(env, directory, voters=1)
+    share = cluster.target.with_name("share")
+    share.mkdir()
+    cluster.operator.edit("targets: {", "targets: {dead: %s, " % share)
+    cluster.operator.covey("apply")
+    cluster.back_up()
+
+    # Like a hard NFS mount without its server, FUSE without a daemon never responds.
+    libc, fuse = ctypes.CDLL(None), os.open("/dev/fuse", os.O_RDWR)
+    assert libc.mount(b"dead", bytes(share), b"fuse", 0, b"fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other" % fuse) == 0
+    try:
+        output = cluster.operator.covey("restore", "-i", "key.txt", "--dry-run").output
+        assert re.search(r"may have newer data: dead .*does not respond", output) and "will be restored from this backup" in output
+    finally:
+        os.close(fuse)
+        libc.umount2(bytes(share), 2)  # MNT_DETACH
 
 
 @pytest.mark.qualify("backups")

@@ -99,7 +99,10 @@ package enum BackupTargetFactory {
     /// Opens a target of the inventory, with the credentials on this machine.
     package static func open(_ settings: TargetSettings) throws(TargetError) -> any BackupTarget {
         switch settings.location {
-        case .directory(let path): return DirectoryTarget(path, name: settings.name)
+        case .directory(let path):
+            let target = DirectoryTarget(path, name: settings.name)
+            try target.checkResponds()
+            return target
         case .s3: return try S3Target(settings)
         case .sftp: return try SFTPTarget(settings)
         }

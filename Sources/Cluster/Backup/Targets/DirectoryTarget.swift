@@ -12,6 +12,9 @@ package final class DirectoryTarget: PrunableTarget {
     package let title: String
     /// The ending of files that are not complete yet.
     static let unfinished = ".part"
+    private static let responseNanoseconds: UInt64 = 10_000_000_000
+    /// By directory, in monotonic time.
+    private static let unansweredSince = Mutex<[String: UInt64]>([:])
 
     package init(_ root: String, name: String = "") {
         self.root = root
@@ -78,7 +81,29 @@ package final class DirectoryTarget: PrunableTarget {
         try onDisk { () throws(SystemError) in try FileSystem.remove(root + "/" + name) }
     }
 
+    /// Calls on a share whose server is gone never return. statvfs is the one that no cache responds to.
+    package func checkResponds() throws(TargetError) {
+        let hanging = error(.unreachable, "its file system does not respond; check the share's server")
+        let now = Clock.monotonic()
+        let since = Self.unansweredSince.withLock { roots in
+            let since = roots[root] ?? now
+            roots[root] = since
+            return since
+        }
+        // Further threads would only pile up.
+        guard now < since + Self.responseNanoseconds else { throw hanging }
+        let responses = BlockingQueue<Bool>()
+        BackgroundThread(name: "share") { [root] in
+            // The calls that follow report an error.
+            _ = bestEffort { try FileSystem.volume(of: root) }
+            Self.unansweredSince.withLock { $0[root] = nil }
+            responses.push(true)
+        }.detach()
+        guard responses.takeAll(atMost: Self.responseNanoseconds) == [true] else { throw hanging }
+    }
+
     private func checkRoot() throws(TargetError) {
+        try checkResponds()
         guard try onDisk({ () throws(SystemError) in try FileSystem.exists(root) }) else {
             throw error(
                 .setup, "the directory \(root) does not exist; mount the share, or create it: install -d -o \(user) -m 0700 \(root)")

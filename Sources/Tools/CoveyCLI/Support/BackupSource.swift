@@ -169,7 +169,16 @@ struct BackupSource: Sendable {
             } catch { catalog.failures.append("\(error)") }
         }
         for settings in targets {
-            if case .directory(let path) = settings.location, let agents, let cluster, !FileSystem.isAccessible("\(path)/\(cluster)") {
+            var hangs = false
+            if case .directory(let path) = settings.location {
+                do throws(TargetError) { try DirectoryTarget(path, name: settings.name).checkResponds() } catch {
+                    Self.warn("on this machine, \(error)")
+                    hangs = true
+                }
+            }
+            if case .directory(let path) = settings.location, let agents, let cluster,
+                hangs || !FileSystem.isAccessible("\(path)/\(cluster)")
+            {
                 let copies = agents.hosts.map { ($0, HostDirectoryTarget(settings, on: $0, agents)) }
                 for (host, copy) in copies { add("\(settings.name)@\(host)") { copy } }
                 if copies.allSatisfy(\.1.isMissing) {
