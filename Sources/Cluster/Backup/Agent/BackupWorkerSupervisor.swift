@@ -79,7 +79,7 @@ struct BackupWorkerSupervisor {
         guard let clock else { return }
         let path = machine.paths.backups + "/" + ClockVerdict.fileName
         let stored = try machine.disk.readIfExists(path).flatMap { ClockVerdict($0) }
-        if let stored, stored.isRight == clock.isRight, stored.applies(to: clock.origin, withinSeconds: 30) { return }
+        if let stored, stored.isRight == clock.isRight, stored.applies(to: clock.origin, withinSeconds: 2) { return }
         // Before the worker's first run there is no directory.
         _ = try FileSystem.ifExists { () throws(SystemError) in try machine.disk.write(clock.bytes, to: path, mode: 0o644) }
     }

@@ -40,7 +40,7 @@ package struct ClockTrust: Sendable {
     package init() {}
 
     package mutating func isTrusted(wall: UInt64, monotonic: UInt64) -> Bool {
-        guard let verdict, !verdict.applies(to: ClockVerdict.origin(wall: wall, monotonic: monotonic), withinSeconds: 60) else {
+        guard let verdict, !verdict.applies(to: ClockVerdict.origin(wall: wall, monotonic: monotonic), withinSeconds: 4) else {
             unjudgedSince = nil
             return verdict?.isRight != false
         }

@@ -14,7 +14,7 @@ package struct BackupWorkers: Sendable, Equatable {
         let clocks = view.agents.mapValues { $0.wallClock / 1_000_000_000 }
         wrongClocks = clocks.filter { host, own in
             let offsets = clocks.filter { $0.key != host }.map { own - $0.value }
-            return offsets.count > 1 && RenewalRules.clockProblem(offsets) != nil
+            return offsets.count > 1 && RenewalRules.clockProblem(offsets, limit: ClusterReport.clockSkewMax) != nil
         }.keys.sorted()
         failed = Set(view.agents.filter { HealthProblem.backupObstacles.contains(where: $0.value.has) }.keys).union(wrongClocks).sorted()
         let verdicts: [HealthProblem] = [.backupsAreGood, .backups, .backup, .backupTarget, .backupDamage, .backupRival, .backupKey]
