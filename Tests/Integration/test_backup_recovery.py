@@ -644,8 +644,10 @@ def test_a_share_that_hangs_does_not_hide_the_other_target(env, directory):
     libc, fuse = ctypes.CDLL(None), os.open("/dev/fuse", os.O_RDWR)
     assert libc.mount(b"dead", bytes(share), b"fuse", 0, b"fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other" % fuse) == 0
     try:
-        output = cluster.operator.covey("restore", "-i", "key.txt", "--dry-run").output
-        assert re.search(r"may have newer data: dead .*does not respond", output) and "will be restored from this backup" in output
+        earlier = set(cluster.target.glob("main/*/full/*.json"))
+        output = cluster.operator.covey("restore", "-i", "key.txt", "--yes").output
+        assert re.search(r"may have newer data: target dead .*does not respond", output)
+        until(lambda: set(cluster.target.glob("main/*/full/*.json")) - earlier, "the new timeline gets no backup")
     finally:
         os.close(fuse)
         libc.umount2(bytes(share), 2)  # MNT_DETACH

@@ -134,6 +134,8 @@ package final class BackupRunner: Sendable {
 
     // MARK: The loop
 
+    package var hasTimelineEnded: Bool { poller.current.isReplaced }
+
     /// Runs until the task is cancelled or the cluster starts a new timeline. The loop never waits for a target, so one that
     /// hangs blocks neither this host nor the other targets.
     package func run() async {

@@ -49,6 +49,8 @@ package struct BackupWorker: Sendable {
 
     private final class Outcome: Sendable { let code = Mutex<Int32>(0) }
 
+    private final class CurrentRunner: Sendable { let runner = Mutex<BackupRunner?>(nil) }
+
     /// Works until the inventory changes.
     private func work() async -> Int32 {
         let path = directories[cluster].inventory
@@ -63,8 +65,12 @@ package struct BackupWorker: Sendable {
             let unreadable = backupSettings.targets.map { $0.credentials ?? "\(directory)/\($0.name)" }.filter { text($0).isEmpty }
             settings.isOutdated = { watched.map(text) != began || unreadable.contains { !text($0).isEmpty } }
             try FileSystem.makeDirectories(settings.directory)
-            let task = Task { [settings] in await runBackups(settings) }
-            while !settings.isOutdated() { try await Task.sleep(nanoseconds: 5_000_000_000) }
+            let current = CurrentRunner()
+            let task = Task { [settings] in await runBackups(settings, current) }
+            // A runner cannot end while a target hangs, but the process can.
+            while !settings.isOutdated(), current.runner.withLock({ $0?.hasTimelineEnded }) != true {
+                try await Task.sleep(nanoseconds: 5_000_000_000)
+            }
             task.cancel()
             return 0
         } catch {
@@ -74,12 +80,14 @@ package struct BackupWorker: Sendable {
     }
 
     /// The members may not be running yet, or may not admit clients.
-    private func runBackups(_ settings: BackupRunner.Settings) async {
+    private func runBackups(_ settings: BackupRunner.Settings, _ current: CurrentRunner) async {
         var last = ""
         while !Task.isCancelled {
             do throws(ArchiveError) {
                 let work = try await BackupRunner.start(settings) { logError($0) }
+                current.runner.withLock { $0 = work }
                 await work.run()
+                current.runner.withLock { $0 = nil }
             } catch {
                 if "\(error)" != last { logError("\(error)") }
                 last = "\(error)"
