@@ -475,6 +475,15 @@ def test_members_that_are_killed_for_lack_of_memory_come_back(site):
     site.expect_intact()
 
 
+def test_a_data_disk_without_inodes_is_reported_before_the_member_stops(site):
+    site.describe()
+    site.create()
+    sh(site.hosts[2], "mkdir /var/lib/covey/junk; cd /var/lib/covey/junk; seq $(stat -f -c %d .) | xargs touch || true")
+    assert "[disk.full] kv3" in site.wait_for_status("inodes")
+    sh(site.hosts[2], "rm -r /var/lib/covey/junk")
+    site.expect_intact()
+
+
 def test_the_doctor_names_a_disk_that_hangs_and_leaves_its_agent_running(site):
     site.describe()
     site.create()

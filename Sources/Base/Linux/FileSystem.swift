@@ -137,8 +137,13 @@ package enum FileSystem {
         /// Zero if the file system reports no size, as ramfs and some FUSE drivers do.
         package var sizeBytes: UInt64
         package var isMountedNoexec: Bool
+        /// Nil if their number is not limited, as on btrfs.
+        package var freeInodes: UInt64?
 
-        package init(freeBytes: UInt64, sizeBytes: UInt64, isMountedNoexec: Bool) {
+        package var lacksInodes: Bool { freeInodes.map { $0 < 256 } ?? false }
+
+        package init(freeBytes: UInt64, sizeBytes: UInt64, isMountedNoexec: Bool, freeInodes: UInt64? = nil) {
+            self.freeInodes = freeInodes
             self.freeBytes = freeBytes
             self.sizeBytes = sizeBytes
             self.isMountedNoexec = isMountedNoexec
@@ -153,7 +158,7 @@ package enum FileSystem {
         let noexec: UInt = 8  // ST_NOEXEC
         return Volume(
             freeBytes: UInt64(status.f_bavail) * UInt64(status.f_frsize), sizeBytes: UInt64(status.f_blocks) * UInt64(status.f_frsize),
-            isMountedNoexec: status.f_flag & noexec != 0)
+            isMountedNoexec: status.f_flag & noexec != 0, freeInodes: status.f_files == 0 ? nil : UInt64(status.f_favail))
     }
 
     /// The magic number of the file system's type, as listed in statfs(2).

@@ -16,11 +16,13 @@ enum DiskSpaceCheck: HostHealthCheck {
                 continue
             }
             let (free, size) = (volume.freeBytes, volume.sizeBytes)
-            guard free < min(freeBytesMin, size / smallDiskShare) else { continue }
+            let isFull = free < min(freeBytesMin, size / smallDiskShare)
+            guard isFull || volume.lacksInodes else { continue }
+            let left = isFull ? "\(free >> 20) MiB free in" : "\(volume.freeInodes ?? 0) inodes (see df -i) free in"
             let effect = [state, configuration].contains(directory) ? "operations and renewals will fail" : "the member will stop"
             return HealthFinding(
                 problem: .disk,
-                evidence: "only \(free >> 20) MiB free in \(machine.displayPath(directory)): \(effect) when it runs out of space")
+                evidence: "only \(left) \(machine.displayPath(directory)): \(effect) when it runs out of space")
         }
         return nil
     }

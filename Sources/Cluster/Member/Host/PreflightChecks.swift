@@ -148,9 +148,11 @@ package struct PreflightChecks {
 
     private func diskSpace(_ path: String) -> AgentPB.Check {
         let free: UInt64
-        do throws(SystemError) { free = try machine.disk.volume(of: path).freeBytes } catch {
-            return check("disk.space", .fail, "\(error)")
-        }
+        do throws(SystemError) {
+            let volume = try machine.disk.volume(of: path)
+            if volume.lacksInodes { return check("disk.space", .fail, "only \(volume.freeInodes ?? 0) inodes free in \(path); see df -i") }
+            free = volume.freeBytes
+        } catch { return check("disk.space", .fail, "\(error)") }
         let text = "\(ByteSizeFormatter.format(free)) free in \(path)"
         return check(
             "disk.space", free < 256 << 20 ? .fail : free < DiskCapacity.freeBytesWarning ? .warn : .pass, text,
