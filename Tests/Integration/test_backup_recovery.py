@@ -258,6 +258,20 @@ def test_changes_that_another_host_has_recorded_are_not_taken_for_damage(env, di
 
 @pytest.mark.qualify("backups")
 @pytest.mark.parametrize("engine", ["covey", "etcd35"])
+def test_an_idle_cluster_that_is_compacted_to_its_last_revision_is_compared_correctly(env, directory, engine):
+    cluster = BackedUpCluster(env, directory, server=server_setting(env, engine))
+    operator = cluster.operator
+    operator.ctl("put", "twice", "1")
+    revision = json.loads(operator.ctl("put", "twice", "2", "-w", "json").stdout)["header"]["revision"]
+    operator.ctl("compaction", "--physical", str(revision))
+    operator.covey("backup", "now", "--timeout", "2m")
+    cluster.n1.start()
+    operator.wait_until_healthy()
+    assert f"equal at revision {revision}" in operator.covey("member", "replace", "n2", "n4", "--yes").output
+
+
+@pytest.mark.qualify("backups")
+@pytest.mark.parametrize("engine", ["covey", "etcd35"])
 def test_a_long_history_is_compacted_while_it_is_replayed(env, directory, monkeypatch, engine):
     monkeypatch.setitem(Deployment.SETTINGS, "storage", "{maxFsyncP99: 1s, quota: 256MiB}")
     seed = int(os.environ.get("SEED") or random.randrange(10**9))

@@ -201,6 +201,7 @@ import Testing
             for name in $0.voters.keys { $0.voters[name]?.members = [listed(1), listed(2), listed(3, learner: true)] }
         },
         Case(.hash, "the data of kv1 and kv3 differs at revision 9 (5d, 5e)") { $0.voters["kv3"]?.hash?.value = "5e" },
+        Case(.hash, "kv1 and kv3 have compacted to different revisions") { $0.voters["kv3"]?.hash = .init(value: "5e", compacted: 8) },
         Case(.hash, "kv3 does not report its hash") { $0.voters["kv3"]?.hash = nil },
         Case(.caughtUp, "kv3 is 251 entries behind") { $0.voters["kv3"]?.lag = 251 },
         Case(.alarm, "NOSPACE on kv2") { for name in $0.voters.keys { $0.voters[name]?.alarms = ["NOSPACE on kv2"] } },

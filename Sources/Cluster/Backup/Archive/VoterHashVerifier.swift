@@ -89,7 +89,11 @@ package struct VoterHashVerifier: Equatable, Sendable {
         while true {
             let options = CallOptions(deadline: .after(timeout), endpoint: endpoint)
             do throws(ClientError) {
-                return .success(try await client.maintenance.hashKV(HashKVRequest(revision: revision), options))
+                let current = try await client.maintenance.status(StatusRequest(), options).header?.revision
+                let response = try await UncachedHash.request(revision: revision, current: current) { request throws(ClientError) in
+                    try await client.maintenance.hashKV(request, options)
+                }
+                return .success(response)
             } catch {
                 guard error.message.contains("future revision"), ContinuousClock.now < end, !Task.isCancelled else {
                     return .failure(error)

@@ -221,7 +221,11 @@ package final class MemberClient: Sendable {
     // MARK: Reading
 
     package func hash(revision: Int64) async throws(OperationError) -> AgentPB.HashMemberResponse {
-        let response: HashKVResponse = try await call(RPC.Maintenance.hashKV, HashKVRequest(revision: revision), seconds: storeTimeout(55))
+        let status: StatusResponse = try await call(RPC.Maintenance.status, StatusRequest())
+        let response = try await UncachedHash.request(revision: revision, current: status.header?.revision) {
+            request throws(OperationError) in
+            try await call(RPC.Maintenance.hashKV, request, seconds: StoreTimeout.seconds(55, storeBytes: status.dbSize))
+        }
         return AgentPB.HashMemberResponse(hash: response.hash, compactRevision: response.compactRevision)
     }
 

@@ -212,7 +212,9 @@ package struct SafetyCheckContext: Sendable, Equatable {
                 complaints.append("\(name) does not report its hash")
                 continue
             }
-            if let first, first.hash != hash {
+            if let first, first.hash.compacted != hash.compacted {
+                complaints.append("\(first.name) and \(name) have compacted to different revisions, and cannot be compared yet")
+            } else if let first, first.hash != hash {
                 complaints.append(
                     "the data of \(first.name) and \(name) differs at revision \(facts.hashRevision) "
                         + "(\(first.hash.value), \(hash.value))")
