@@ -337,6 +337,17 @@ import Testing
         #expect(selection.members == ["a:1", "b:1", "d:1"])
     }
 
+    @Test func `a member that responds alone changes the list only if the agents have given up the others`() {
+        var selection = MemberSelection(members: all)
+        selection.hints = all
+        for member in ["a:1", "b:1"] { selection.failed(member) }
+        selection.succeeded("c:1", voters: ["c:1"], at: .zero)
+        #expect(selection.members == all)
+        selection.hints = ["c:1"]
+        selection.succeeded("c:1", voters: ["c:1"], at: .zero)
+        #expect(selection.members == ["c:1"])
+    }
+
     @Test func `a hint counts only when no member serves, and after a probe`() {
         var selection = MemberSelection(members: all)
         selection.hints = ["x:1"]

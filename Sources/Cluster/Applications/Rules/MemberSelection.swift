@@ -37,7 +37,11 @@ package struct MemberSelection: Sendable {
         unconfirmed.remove(member)
         // The first to answer after a start must not decide for those that are still to answer.
         guard unconfirmed.allSatisfy({ health[$0] != nil }) else { return }
-        members = Self.mostCommon(health.values.filter { $0.successes > 0 && !$0.voters.isEmpty }.map(\.voters), preferring: members)
+        let lists = health.values.filter { $0.successes > 0 && !$0.voters.isEmpty }.map(\.voters)
+        let best = Self.mostCommon(lists, preferring: members)
+        // A host that lies must not win while the others fail a probe. After a recovery, the agents no longer list the lost members.
+        let electorate = members.count { hints.isEmpty || hints.contains($0) }
+        if 2 * lists.count(where: { $0 == best }) > electorate { members = best }
         health = health.filter { members.contains($0.key) }
         unconfirmed.formIntersection(members)
     }
