@@ -83,6 +83,40 @@ def test_rolling_conversion_of_etcd37(scenario):
     print(convert_and_revert(scenario, "etcd37", 3))
 
 
+def test_data_that_etcdutl_has_restored_with_a_revision_bump_has_the_same_hash(scenario, env):
+    tools, snapshot = os.path.dirname(env.commands["etcd35"][0]), scenario.directory + "/snapshot.db"
+    c = scenario.cluster(kind=["etcd35"] * 3)
+    c[1].put(b"kept", b"1")
+    # The second restore supersedes the first one's record.
+    for _ in range(2):
+        c.same()
+        subprocess.run([tools + "/etcdctl", "--endpoints", c[1].client_url, "snapshot", "save", snapshot], check=True)
+        for node in c:
+            node.kill()
+        for node in c:
+            shutil.rmtree(node.data)
+            subprocess.run(
+                [tools + "/etcdutl", "snapshot", "restore", snapshot, "--data-dir", node.data, "--name", node.name,
+                 "--initial-cluster", ",".join(f"{one.name}={one.peer_url}" for one in c), "--initial-advertise-peer-urls", node.peer_url,
+                 "--bump-revision=1000", "--mark-compacted"], check=True)
+            node.start()
+        c.ready()
+    convert_to(c[3], "covey")
+
+    for step in ("compact", "restart", "delete", "compact"):
+        revision = c[1].put(b"kept", b"2").header.revision
+        c[1].put(b"kept", b"3")
+        if step == "compact":
+            c[1].call("KV/Compact", revision=revision, physical=True)
+        elif step == "delete":
+            c[1].call("KV/DeleteRange", key=b"kept")
+        else:
+            c[3].stop()
+            c[3].start()
+            c.ready()
+        c.same(5)
+
+
 def fill(node, count=300):
     for number in range(count):
         node.put("k/%d" % (number % 100), "%d" % number * 50)

@@ -40,8 +40,21 @@ struct CompactionQueues {
     /// Overwritten or deleted versions, and tombstones, each sorted by the revision at which they become obsolete.
     var superseded = PagedList<Item>()
     var tombstones = PagedList<Item>()
-    /// Records without a key, as written by a restore with --bump-revision. A compaction at or above their revision deletes them.
+    /// Records without a key, as written by a restore with --bump-revision. A compaction at or above their revision deletes them,
+    /// except for `liveOrphan`.
     var orphans: [(revision: Revision, isTombstone: Bool)] = []
+
+    /// etcd treats the orphans as versions of the empty key, so it keeps and hashes the newest one unless that is a tombstone.
+    func liveOrphan(at main: Int64) -> Revision? {
+        orphans.filter { $0.revision.main <= main }.max { $0.revision < $1.revision }.flatMap { $0.isTombstone ? nil : $0.revision }
+    }
+
+    /// Dequeues the orphans that a compaction at `main` deletes, and returns them.
+    mutating func dropOrphans(through main: Int64) -> [(revision: Revision, isTombstone: Bool)] {
+        let live = liveOrphan(at: main)
+        defer { orphans.removeAll { $0.revision.main <= main && $0.revision != live } }
+        return orphans.filter { $0.revision.main <= main && $0.revision != live }
+    }
 
     /// Queues what a change of the index has made obsolete.
     @inline(__always)
@@ -110,7 +123,7 @@ final class Compactor {
 
     func begin(at newRevision: Int64, withHash: Bool) {
         // As in etcd, skip the hash if the previous compaction has not finished.
-        hashJob = withHash && !isCompacting ? HashKVJob(newRevision, compacted: revision) : nil
+        hashJob = withHash && !isCompacting ? HashKVJob(newRevision, compacted: revision, orphan: queues.liveOrphan(at: newRevision)) : nil
         revision = newRevision
         records.batch.put(.meta, MetaBucketKey.scheduledCompaction, RevisionKey.encode(Revision(main: revision)))
     }
@@ -138,10 +151,9 @@ final class Compactor {
             records.batch.deleteRevision(gone.revision, isTombstone: gone.isTombstone)
         }
         if isBlocked { return count }
-        for orphan in queues.orphans where orphan.revision.main <= revision {
+        for orphan in queues.dropOrphans(through: revision) {
             records.batch.deleteRevision(orphan.revision, isTombstone: orphan.isTombstone)
         }
-        queues.orphans.removeAll { $0.revision.main <= revision }
         finishedRevision = revision
         records.batch.put(.meta, MetaBucketKey.finishedCompaction, RevisionKey.encode(Revision(main: revision)))
         return count

@@ -30,8 +30,12 @@ package struct HashKVJob {
     private var crc = CRC32C()
     /// The revision key at which the next step resumes.
     private var position: [UInt8] = []
+    /// The record without a key that counts like a key that exists.
+    private let orphan: Revision?
 
-    init(_ revision: Int64, compacted: Int64, pin: RevisionPin? = nil) {
+    init(_ revision: Int64, compacted: Int64, orphan: Revision? = nil, pin: RevisionPin? = nil) {
+        self.orphan = orphan
+        if orphan != nil { hasLiveKeys = true }
         self.pin = pin
         self.revision = revision
         self.compacted = compacted
@@ -83,7 +87,7 @@ package struct HashKVJob {
 
     private func isHashed(_ key: RawSpan, _ value: RawSpan, _ index: KeyIndex, newestAt main: Int64) -> Bool {
         guard let (revision, isTombstone) = RevisionKey.decode(key) else { return false }
-        if revision.main > compacted { return true }
+        if revision.main > compacted || revision == orphan { return true }
         guard !isTombstone, let parts = StoredKeyValue(value), !parts.key.isEmpty else { return false }
         return index.version(of: value.extracting(parts.key), at: main)?.revision == revision
     }

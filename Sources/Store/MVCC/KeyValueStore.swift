@@ -200,7 +200,9 @@ package final class KeyValueStore {
     /// Starts to hash the store at a revision; 0 means the current one. A negative revision matches no record.
     package func beginHash(_ revision: Int64) throws(KeyValueError) -> HashKVJob {
         try checkRevision(revision)
-        return HashKVJob(revision == 0 ? currentRevision : revision, compacted: compactedRevision, pin: pinRevision(compactedRevision))
+        let main = revision == 0 ? currentRevision : revision
+        let orphan = compactor.queues.liveOrphan(at: main)
+        return HashKVJob(main, compacted: compactedRevision, orphan: orphan, pin: pinRevision(compactedRevision))
     }
 
     /// Hashes about `budget` more small records. Returns the hash, or nil if there is more to do. As in etcd, compactions since the

@@ -88,7 +88,7 @@ struct StoreLoader {
         while let (item, isTombstone) = queues.next(limit: finished, compactedRevision: finished) {
             _ = queues.drop(item, isTombstone: isTombstone, from: index)
         }
-        queues.orphans.removeAll { $0.revision.main <= finished }
+        _ = queues.dropOrphans(through: finished)
     }
 
     private static func compactionRecord(_ name: [UInt8], _ view: any StoreView) throws(StoreLoadError) -> Int64? {
