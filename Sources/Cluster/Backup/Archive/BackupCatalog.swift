@@ -144,6 +144,12 @@ package final class BackupCatalog {
                     + "Only if you know that \(timeline.short) is this cluster's timeline, and trust the target, add: --accept-unsigned")
         }
         guard let oldest = sources.flatMap({ $0.listing.bases(of: timeline) }).min(by: { $0.name < $1.name }) else {
+            let all = sources.flatMap(\.listing.manifests).filter { $0.name.timeline == timeline }
+            if all.allSatisfy(\.state.isSuspect), let last = all.map(\.name).max() {
+                return .failed(
+                    "timeline \(id) has only suspect backups, which a restore never uses. The subcommand `backup get` writes one to a "
+                        + "snapshot file if you give its name: \(last.short)")
+            }
             return .failed("timeline \(id) has no verified backup. Add --accept-unverified or --timeline ID; see: \(Remedy.show(.backups))")
         }
         return .failed(
