@@ -232,6 +232,10 @@ private let child: BackupManifest = {
 @Suite struct ClockTrustTests {
     private var trust = ClockTrust()
 
+    @Test func `one member cannot date revisions that do not exist yet`() {
+        #expect(RevisionClock.confirmed([14, 9000, 15]) == 15 && RevisionClock.confirmed([9000]) == nil)
+    }
+
     private mutating func isTrusted(wall: UInt64, monotonic: UInt64) -> Bool {
         trust.isTrusted(wall: wall * 1_000_000_000, monotonic: monotonic * 1_000_000_000)
     }

@@ -48,6 +48,7 @@ final class BackupMemberPoller: Sendable {
         // If no member responds, the earlier state is kept.
         guard let members = try? await client.members(timeout: .seconds(5)) else { return }
         var (found, seen) = ([BackupHostElection.Member](), State())
+        var revisions: [Int64] = []
         for member in members where !member.isLearner {
             guard let endpoint = member.clientURLs.first else { continue }
             // A member that does not respond counts as down.
@@ -59,11 +60,12 @@ final class BackupMemberPoller: Sendable {
             seen.versions[member.id] = status?.version ?? current.versions[member.id] ?? ""
             if let header = status?.header {
                 seen.isReplaced = seen.isReplaced || header.clusterId != timeline.id
-                clock.record(header.revision)
+                revisions.append(header.revision)
             }
             seen.voters.append(endpoint)
             if member.name == host { seen.own = endpoint }
         }
+        if let revision = RevisionClock.confirmed(revisions) { clock.record(revision) }
         // Without a readable list, the election depends on the members alone.
         let listed = bestEffort { try FileSystem.read(directory + "/" + BackupRunner.failedWorkersName) } ?? []
         let failed = Set(String(decoding: listed, as: UTF8.self).split(separator: "\n").map(String.init))

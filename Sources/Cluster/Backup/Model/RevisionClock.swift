@@ -23,6 +23,9 @@ package struct RevisionClock: Sendable {
 
     package init() {}
 
+    /// The highest revision that two members have reached. One that reports too much would give all later changes an early timestamp.
+    package static func confirmed(_ revisions: [Int64]) -> Int64? { revisions.sorted().dropLast().last }
+
     package mutating func record(_ revision: Int64, at moment: BackupTimestamp) {
         // The second case is a clock that was set back.
         if moment.seconds - lastSampled.seconds > Self.interruptionSeconds || moment < continuousSince { continuousSince = moment }
