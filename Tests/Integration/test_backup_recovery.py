@@ -339,11 +339,10 @@ def test_another_host_takes_over_from_a_worker_that_hangs(env, directory):
 def test_a_host_with_a_wrong_clock_leaves_the_backups_to_another(env, directory):
     cluster = BackedUpCluster(env, directory)
     first = cluster.backup_host()
-    until((first.root / "var/lib/covey-backup/main/clock").exists, "the agent has not judged its clock")
     first.kill()
     first.start(variables={"LD_PRELOAD": str(clock_library(cluster.directory, 10 * 86400))})
     report = first.root / "var/lib/covey-backup/main/report.json"
-    until(lambda: "clock is not known to agree" in report.read_text(), "the worker uses its clock")
+    until(lambda: "clock differs" in report.read_text(), "the worker uses its clock")
     until(lambda: any("ahead" in reason for reason in cluster.operator.status()["reasons"]), "the clock is not reported")
     cluster.operator.ctl("put", "data/meanwhile", "written")
     cluster.back_up()

@@ -229,26 +229,28 @@ private let child: BackupManifest = {
     }
 }
 
-@Suite struct ClockTrustTests {
-    private var trust = ClockTrust()
+@Suite struct ClockComparisonTests {
+    /// This host, a, is at 1000 s, and the requests take `seconds`.
+    private func comparison(_ clocks: [String: Int64], seconds: Int64 = 0) -> ClockComparison {
+        let offsets = clocks.compactMapValues {
+            ClockComparison.offset(
+                ofSecond: $0, requested: BackupTimestamp(seconds: 1000), received: BackupTimestamp(seconds: 1000 + seconds))
+        }
+        return ClockComparison(of: "a", with: offsets)
+    }
+
+    @Test(arguments: [(Int64(1001), Int64(998), ""), (1070, 1071, "a"), (990, 990, "a"), (1000, 5000, "c"), (900, 1100, "bc")])
+    func `a clock is outvoted by a majority on one side of it`(b: Int64, c: Int64, outvoted: String) {
+        #expect(["a", "b", "c"].filter(comparison(["b": b, "c": c]).isOutvoted).joined() == outvoted)
+    }
+
+    @Test func `neither a slow response nor a single other host outvotes a clock`() {
+        #expect(!comparison(["b": 1009, "c": 1009], seconds: 9).isOutvoted("a"))
+        #expect(!comparison(["b": 1070]).isOutvoted("a") && !comparison(["b": 1070]).isConclusive && comparison(["b": 1000]).isConclusive)
+    }
 
     @Test func `one member cannot date revisions that do not exist yet`() {
         #expect(RevisionClock.confirmed([14, 9000, 15]) == 15 && RevisionClock.confirmed([9000]) == nil)
-    }
-
-    private mutating func isTrusted(wall: UInt64, monotonic: UInt64) -> Bool {
-        trust.isTrusted(wall: wall * 1_000_000_000, monotonic: monotonic * 1_000_000_000)
-    }
-
-    @Test mutating func `a clock that was set is not used until the agent has judged it, or has failed to`() {
-        trust.verdict = ClockVerdict(ClockVerdict(origin: 1000, isRight: true).bytes)
-        let beforeVerdict = [isTrusted(wall: 1010, monotonic: 10), isTrusted(wall: 9011, monotonic: 11)]
-        #expect(beforeVerdict == [true, false])
-        trust.verdict = ClockVerdict(ClockVerdict(origin: 9000, isRight: false).bytes)
-        let afterVerdict = [500, 501].map { isTrusted(wall: 9000 + $0, monotonic: $0) }
-        #expect(afterVerdict == [false, false])
-        let withoutAgent = [600, 719, 720].map { isTrusted(wall: 1000 + $0, monotonic: $0) }
-        #expect(withoutAgent == [false, false, true])
     }
 }
 

@@ -3,7 +3,6 @@
 
 import AgentProtocol
 import Backup
-import BackupModel
 import Crypto
 import Host
 import IO
@@ -15,12 +14,10 @@ import Rules
 struct BackupWorkerSupervisor {
     private let machine: Machine
     private let failedWorkers: [String]
-    private let clock: ClockVerdict?
 
     init(_ host: ManagedHost) {
         machine = host.machine
         failedWorkers = host.health.backupWorkers.failed
-        clock = host.health.clock
     }
 
     /// An operation that has stopped may stay open over a weekend, and backups must not stop for that long.
@@ -36,7 +33,6 @@ struct BackupWorkerSupervisor {
             guard isWanted else { return }
             try updateHoldFile(record.openOperation)
             try updateFailedWorkers()
-            try updateClockVerdict()
         }
         if isWanted { machine.fileErrors.reporting { try updateCredentials(record) } }
         machine.fileErrors.reporting {
@@ -73,15 +69,6 @@ struct BackupWorkerSupervisor {
         guard try machine.disk.readIfExists(path) ?? [] != content else { return }
         // Before the worker's first run there is no directory.
         _ = try FileSystem.ifExists { () throws(SystemError) in try machine.disk.write(content, to: path, mode: 0o644) }
-    }
-
-    private func updateClockVerdict() throws {
-        guard let clock else { return }
-        let path = machine.paths.backups + "/" + ClockVerdict.fileName
-        let stored = try machine.disk.readIfExists(path).flatMap { ClockVerdict($0) }
-        if let stored, stored.isRight == clock.isRight, stored.applies(to: clock.origin, withinSeconds: 2) { return }
-        // Before the worker's first run there is no directory.
-        _ = try FileSystem.ifExists { () throws(SystemError) in try machine.disk.write(clock.bytes, to: path, mode: 0o644) }
     }
 
     private func updateHoldFile(_ operation: AgentPB.Operation?) throws {

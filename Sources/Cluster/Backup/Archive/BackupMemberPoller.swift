@@ -14,6 +14,9 @@ final class BackupMemberPoller: Sendable {
         /// The client address of the local member; nil when it is not a voter.
         var own: String?
         var voters: [String] = []
+        /// The hosts of the other voters that are up.
+        var peers: [String] = []
+        var isOutvoted = false
         /// Members report another cluster ID: the cluster was restored or recreated.
         var isReplaced = false
         /// The version that each voter has last reported, by its ID; empty if it has never responded.
@@ -28,23 +31,24 @@ final class BackupMemberPoller: Sendable {
     private let directory: String
     private let timeline: BackupTimeline
     private let state = Mutex(State())
-    let clock = ClusterRevisionClock()
+    private let clocks: @Sendable ([String]) async -> ClockComparison.Offsets
+    private let currentClock = Mutex(ClusterRevisionClock())
     /// Members are polled one after another under load, so small differences are normal.
     private static let lagMax: UInt64 = 20_000
 
-    init(_ client: Client, host: String, directory: String, _ timeline: BackupTimeline) {
+    init(_ client: Client, _ settings: BackupRunner.Settings, _ timeline: BackupTimeline) {
         self.client = client
-        self.host = host
-        self.directory = directory
+        host = settings.host
+        directory = settings.directory
+        clocks = settings.clocks
         self.timeline = timeline
     }
 
+    var clock: ClusterRevisionClock { currentClock.withLock { $0 } }
     var current: State { state.withLock { $0 } }
-    var isBackupHost: Bool { state.withLock { $0.backupHost == host && $0.own != nil && !$0.isReplaced } && clock.isTrusted }
+    var isBackupHost: Bool { state.withLock { $0.backupHost == host && $0.own != nil && !$0.isReplaced } && !clock.isSpoiled }
 
     func poll() async {
-        // There is no verdict before the worker's first run.
-        clock.accept(bestEffort { try FileSystem.read(directory + "/" + ClockVerdict.fileName) }.flatMap { ClockVerdict($0) })
         // If no member responds, the earlier state is kept.
         guard let members = try? await client.members(timeout: .seconds(5)) else { return }
         var (found, seen) = ([BackupHostElection.Member](), State())
@@ -65,6 +69,10 @@ final class BackupMemberPoller: Sendable {
             seen.voters.append(endpoint)
             if member.name == host { seen.own = endpoint }
         }
+        seen.peers = found.filter { $0.isUp && $0.name != host }.map(\.name)
+        let comparison = await compareClocks(with: seen.peers)
+        seen.isOutvoted = comparison.isOutvoted(host)
+        found.removeAll { comparison.isOutvoted($0.name) }
         if let revision = RevisionClock.confirmed(revisions) { clock.record(revision) }
         // Without a readable list, the election depends on the members alone.
         let listed = bestEffort { try FileSystem.read(directory + "/" + BackupRunner.failedWorkersName) } ?? []
@@ -72,6 +80,30 @@ final class BackupMemberPoller: Sendable {
         seen.backupHost = BackupHostElection.host(found, failedWorkers: failed.subtracting([host]))
         let now = seen
         state.withLock { $0 = now }
+    }
+
+    /// Like `poll`, for the times at which nothing uses the clock, so that a spoiled one can be replaced.
+    func pollBeforeWork() async {
+        currentClock.withLock { if $0.isSpoiled { $0 = ClusterRevisionClock() } }
+        await poll()
+    }
+
+    private func compareClocks(with peers: [String]) async -> ClockComparison {
+        let comparison = ClockComparison(of: host, with: await clocks(peers))
+        if comparison.isOutvoted(host) { clock.spoil() }
+        return comparison
+    }
+
+    /// Called after timestamps were taken, and before they are uploaded. The connections may have broken during a pause, so it tries
+    /// again, but it does not hold up the backups of a cluster that has lost its members.
+    func checkClock() async {
+        for _ in 0..<3 {
+            let peers = current.peers
+            if peers.isEmpty { return }
+            if await compareClocks(with: peers).isConclusive { return }
+            // Cancellation only shortens the pause.
+            try? await Task.sleep(for: .milliseconds(500))
+        }
     }
 
     /// Reads only the state of the local member, which is cheap enough to do often.

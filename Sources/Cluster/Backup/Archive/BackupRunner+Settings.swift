@@ -32,6 +32,8 @@ extension BackupRunner {
         package var record: @Sendable ([UInt8], UInt64) throws -> LocalRecord? = { _, _ in nil }
         /// Returns when the timeline with this cluster ID began, and where it has branched off.
         package var origin: @Sendable (UInt64) -> (started: BackupTimestamp, branch: BackupManifest.Branch?)? = { _ in nil }
+        /// Reads the clocks of these hosts' members. Those that do not respond are missing.
+        package var clocks: @Sendable ([String]) async -> ClockComparison.Offsets = { _ in [:] }
         /// Returns whether these settings have been replaced, so that the next backup is left to the next process.
         package var isOutdated: @Sendable () -> Bool = { false }
         /// How many bytes must stay free on the disk.

@@ -109,7 +109,7 @@ package final class BackupRunner: Sendable {
         self.client = client
         self.timeline = timeline
         self.log = log
-        poller = BackupMemberPoller(client, host: settings.host, directory: settings.directory, timeline)
+        poller = BackupMemberPoller(client, settings, timeline)
         rollbackDetector = RollbackDetector(client, settings, timeline)
         let ownKey = AgeIdentity.generate()
         fullBackup = FullBackup(
@@ -143,7 +143,7 @@ package final class BackupRunner: Sendable {
             group.addTask { await self.report() }
             group.addTask { await self.trackRevisions() }
             while !Task.isCancelled && !poller.current.isReplaced {
-                await poller.poll()
+                await poller.pollBeforeWork()
                 reportFile.setElected(poller.isBackupHost)
                 // Other hosts may have uploaded backups, so every host lists the targets itself.
                 with(targets.filter(\.isFree), &group) { runner, place in
@@ -156,10 +156,10 @@ package final class BackupRunner: Sendable {
                 } else {
                     for _ in 0..<Self.standbyPolls where !Task.isCancelled && !poller.isBackupHost && !poller.current.isReplaced {
                         let taker = poller.current.backupHost.map { "\($0) takes the backups" }
-                        let reason = poller.clock.isTrusted ? taker : "this host's clock is not known to agree with the others"
+                        let reason = poller.current.isOutvoted ? "this host's clock differs from those of the others" : taker
                         reportFile.phase("standing by: \(reason ?? "no member is reachable")")
                         try? await Task.sleep(nanoseconds: Self.pollNanoseconds)
-                        await poller.poll()
+                        await poller.pollBeforeWork()
                     }
                 }
             }
@@ -260,9 +260,10 @@ package final class BackupRunner: Sendable {
                         try BackupArchive(target, settings.credentials.trust).reach(of: chain)
                     }
                     report(damage: end.damage.map(\.description), place)
-                    let recorderSettings = ChangeRecorder.Settings(
+                    var recorderSettings = ChangeRecorder.Settings(
                         .init(timeline, host: settings.host, coveyVersion: settings.coveyVersion), recipients: fullBackup.allRecipients,
                         settings.credentials, everySeconds: settings.backup.changesSeconds, endpoint: poller.current.own)
+                    recorderSettings.checkClock = { [poller] in await poller.checkClock() }
                     let recorder = ChangeRecorder(client, place.changes, recorderSettings, poller.clock, after: end.point)
                     if Task.isCancelled { return }
                     place.recorder.withLock { $0 = recorder }
@@ -537,6 +538,8 @@ package final class BackupRunner: Sendable {
         staged.facts.hashRevision = verifier.revision == staged.facts.revision ? nil : verifier.revision
         // Record the compaction revision too, because the hash depends on it.
         staged.facts.compactRevision = verifier.compactRevision
+        await poller.checkClock()
+        if poller.clock.isSpoiled { throw ArchiveError.failed("the clock of \(settings.host) was wrong during the backup") }
         return (staged, verifier)
     }
 

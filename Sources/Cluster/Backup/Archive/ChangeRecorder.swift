@@ -20,6 +20,8 @@ package final class ChangeRecorder: Sendable {
         package var everySeconds: Int64
         /// The only member to read from; nil for any.
         package var endpoint: String?
+        /// Spoils the clock if it is wrong now.
+        var checkClock: @Sendable () async -> Void = {}
 
         package init(
             _ buffer: ChangeBuffer.Origin, recipients: [AgeRecipient], _ credentials: BackupCredentials, everySeconds: Int64,
@@ -184,8 +186,6 @@ package final class ChangeRecorder: Sendable {
                 clock.record(checkpoint.revision)
                 checkpoint.received = ClusterRevisionClock.now
                 checkpoint.continuousSince = clock.continuousSince
-                // The runner is about to end this recorder.
-                guard clock.isTrusted else { throw ArchiveError.failed("this host's clock was changed") }
                 buffer.withLock { [checkpoint] in $0.add(checkpoint) }
                 let isComplete = checkpoint.state.buckets.count > 1
                 let isCaughtUp = buffer.withLock { $0.isCaughtUp }
@@ -209,10 +209,13 @@ package final class ChangeRecorder: Sendable {
                     try await confirm(segment)
                     unconfirmed = nil
                 }
-                guard clock.isTrusted, let next = buffer.withLock({ $0.next(isDue: age >= interval, orHeartbeat: isQuiet) }) else {
+                guard let next = buffer.withLock({ $0.next(isDue: age >= interval, orHeartbeat: isQuiet) }) else {
                     await sleep(Self.pause)
                     continue
                 }
+                await settings.checkClock()
+                // The runner then starts again from what the target has.
+                if clock.isSpoiled { return }
                 let segment = try await send(next)
                 buffer.withLock { $0.remove(next.header) }
                 (lastUpload, unconfirmed) = (Clock.monotonic(), next.content == nil ? nil : segment)

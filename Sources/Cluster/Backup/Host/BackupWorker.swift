@@ -10,6 +10,7 @@ import Glibc
 import IO
 import Inventory
 import Linux
+import Operations
 import Protobuf
 import Rules
 
@@ -122,6 +123,9 @@ package struct BackupWorker: Sendable {
             directory: directories[cluster].backups, binary: binary, coveyVersion: ReleaseVersion.covey,
             inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
         settings.login = try directories[cluster].login(on: LinuxDisk()).map { .init(user: $0.user, password: $0.password) }
+        let credentials = TLSCredentials(toMembersOf: inventory, in: paths.client)
+        let members = inventory.hosts.map { MemberClient(host: $0, address: $0.address, credentials: credentials) }
+        settings.clocks = { names in await Self.clocks(of: members.filter { names.contains($0.host.name) }) }
         settings.operatorFiles = { operatorFiles }
         settings.signedRecord = { try FileSystem.read(paths.recordCopy) }
         settings.record = { try LocalRecord($0, timeline: $1) }
@@ -132,6 +136,17 @@ package struct BackupWorker: Sendable {
             return (BackupTimestamp(seconds: ledger.bootstrapped), ledger.branch)
         }
         return settings
+    }
+
+    private static func clocks(of members: [MemberClient]) async -> ClockComparison.Offsets {
+        let offsets = await members.concurrentMap { member -> ClosedRange<Int64>? in
+            let requested = BackupTimestamp(nanoseconds: Int64(Clock.wall()))
+            // A member that does not respond has no vote.
+            guard let second = try? await member.clock() else { return nil }
+            let received = BackupTimestamp(nanoseconds: Int64(Clock.wall()))
+            return ClockComparison.offset(ofSecond: second, requested: requested, received: received)
+        }
+        return Dictionary(uniqueKeysWithValues: zip(members.map(\.host.name), offsets)).compactMapValues(\.self)
     }
 
     /// The current contents of the files.

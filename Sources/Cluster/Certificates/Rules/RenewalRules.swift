@@ -62,11 +62,11 @@ package struct RenewalRules: Sendable, Equatable {
     /// wrong clock cannot stop the renewals of two others.
     /// `offsets` has the seconds by which this host's clock is ahead of each other host's; nil for a host that does not respond.
     /// Only a host that `hasPeers` needs a response.
-    package static func clockProblem(_ offsets: [Int64?], hasPeers: Bool = true, limit: Int64 = clockOffsetMax) -> String? {
+    package static func clockProblem(_ offsets: [Int64?], hasPeers: Bool = true) -> String? {
         let sorted = offsets.compactMap(\.self).sorted()
         guard !sorted.isEmpty else { return hasPeers ? "no other agent responds, so this host's clock cannot be checked" : nil }
         let (low, high) = (sorted[(sorted.count - 1) / 2], sorted[sorted.count / 2])
-        guard low > limit || high < -limit else { return nil }
+        guard low > clockOffsetMax || high < -clockOffsetMax else { return nil }
         let offset = low > 0 ? "\(CertificateExpiry.span(low)) ahead of" : "\(CertificateExpiry.span(-high)) behind"
         return "this host's clock is \(offset) those of the other hosts; synchronize it"
     }

@@ -2,7 +2,6 @@
 
 import Advice
 import AgentProtocol
-import BackupModel
 import Host
 import IO
 import Inventory
@@ -51,7 +50,6 @@ package struct HealthObserver: Sendable {
         let credentials = TLSCredentials(toMembersOf: known.inventory.inventory, in: paths.client)
         let reader = try cluster.coordinator(known.inventory, at: Remedy.defaultFile, uid: known.uid, known: known).reader
         let others = Set(reader.agents.hosts).subtracting([name])
-        let clockOrigin = ClockVerdict.origin(wall: agent.runtime.wall, monotonic: agent.runtime.monotonic)
         let view = await observe(through: reader, credentials, recent: isUrgent || tracker.isConfirming ? [] : others, on: name)
         let inventory = (view.record ?? known).inventory.inventory
         let report = ClusterReport(inventory, view, file: Remedy.defaultFile, now: agent.runtime.wall, isOnHost: true)
@@ -63,9 +61,6 @@ package struct HealthObserver: Sendable {
         await agent.run { host in
             for change in changes { host.machine.emit(.finding(change)) }
             host.health.backupWorkers = BackupWorkers(view)
-            if view.agents[name] != nil {
-                host.health.clock = ClockVerdict(origin: clockOrigin, isRight: !host.health.backupWorkers.wrongClocks.contains(name))
-            }
             // An agent that cannot call itself is no witness.
             host.health.recordUnreachableAgents(view.agents[name] == nil ? [] : unreachable.filter { view.agents[$0] == nil })
         }

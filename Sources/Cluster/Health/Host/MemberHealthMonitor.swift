@@ -2,7 +2,6 @@
 
 import Advice
 import AgentProtocol
-import BackupModel
 import Compatibility
 import Glibc
 import Inventory
@@ -12,7 +11,6 @@ import Rules
 package final class MemberHealthMonitor {
     /// As of this agent's last observation of the cluster.
     package var backupWorkers = BackupWorkers()
-    package var clock: ClockVerdict?
     private var crashLoopDetector = CrashLoopDetector()
     /// What the server last said before it ended. The process that runs now knows nothing about that.
     private var exitMessage = ""

@@ -6,7 +6,7 @@ import Inventory
 
 extension ClusterReport {
     /// Clocks that differ by more than this are reported. The limit allows for the time that the reports take to arrive.
-    static let clockSkewMax: Int64 = 30
+    private static let clockSkewMax: Int64 = 30
 
     /// For an operator's inventory file as it is written.
     package init(source: InventoryDocument, _ view: ClusterView, file: String, now: UInt64, isOnHost: Bool = false) {

@@ -239,8 +239,27 @@ package final class MemberClient: Sendable {
     /// The metrics of this machine's member. Unlike the client port, the metrics port also responds while the member is joining.
     package func loopbackMetrics() async throws(OperationError) -> [UInt8] { try await fetch("/metrics", seconds: 3, isLoopback: true) }
 
+    /// The time on the member's host, in seconds since 1970. etcd has it only in the header of an HTTP response.
+    package func clock() async throws(OperationError) -> Int64 {
+        // Fri, 08 Jan 2027 12:38:32 GMT
+        let words = try await response("/version", seconds: 2).date.split { $0 == " " || $0 == ":" }
+        let numbers = words.compactMap { Int16($0).map(Int.init) }
+        guard words.count == 8, numbers.count == 5,
+            let time = (1...12).lazy.compactMap({
+                CivilTime(year: numbers[1], month: $0, day: numbers[0], hour: numbers[2], minute: numbers[3], second: numbers[4])
+            }).first(where: { $0.monthAbbreviation == words[2] })
+        else { throw OperationError(text: "\(host.name) reports no valid time") }
+        return time.unixSeconds
+    }
+
     private func fetch(_ path: String, posting body: JSONValue? = nil, seconds: UInt64, isLoopback: Bool = false)
         async throws(OperationError) -> [UInt8]
+    {
+        try await response(path, posting: body, seconds: seconds, isLoopback: isLoopback).body
+    }
+
+    private func response(_ path: String, posting body: JSONValue? = nil, seconds: UInt64, isLoopback: Bool = false)
+        async throws(OperationError) -> MemberHTTPClient.Response
     {
         let connection: PageConnection
         if let open = pages.withLock({ $0 }), open.stamp == credentials.stamp {
@@ -261,7 +280,7 @@ package final class MemberClient: Sendable {
                 let text = String(decoding: response.body.prefix(500), as: UTF8.self)
                 throw OperationError(text: "\(host.name) \(path): HTTP status \(response.status): \(text)")
             }
-            return response.body
+            return response
         }
     }
 

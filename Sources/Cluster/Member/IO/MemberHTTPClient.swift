@@ -14,6 +14,8 @@ package final class MemberHTTPClient: @unchecked Sendable {
     package struct Response: Sendable, Equatable {
         package var status: Int
         package var body: [UInt8]
+        /// The value of that header field.
+        package var date = ""
         package var json: JSONValue? { try? JSONValue(parsing: body) }  // nil if the body is not JSON
     }
 
@@ -95,7 +97,11 @@ package final class MemberHTTPClient: @unchecked Sendable {
 
         init(_ done: @escaping (Result<Response, HTTPClientError>) -> Void) { self.done = done }
 
-        func head(_ head: HTTPResponseHead) { response.status = head.status }
+        func head(_ head: HTTPResponseHead) {
+            response.status = head.status
+            response.date = head.fields["date"] ?? ""
+        }
+
         func body(_ bytes: RawSpan) {
             isTooLarge = isTooLarge || response.body.count + bytes.byteCount > MemberHTTPClient.bodyBytesMax
             if !isTooLarge { response.body.append(bytes) }
