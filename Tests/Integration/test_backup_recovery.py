@@ -352,6 +352,24 @@ def test_a_host_with_a_wrong_clock_leaves_the_backups_to_another(env, directory)
 
 
 @pytest.mark.qualify("backups")
+def test_users_from_before_the_clock_was_corrected_are_not_restored(env, directory):
+    cluster = BackedUpCluster(env, directory, voters=1)
+    operator = cluster.operator
+    operator.ctl("user", "add", "former", "--no-password")
+    cluster.n1.start(variables={"LD_PRELOAD": str(clock_library(cluster.directory, 7200))})
+
+    def has_later_heartbeat():
+        times = re.findall(r'"(20[^"]+Z)"', "".join(path.read_text() for path in cluster.target.glob("main/*/changes/known.json")))
+        return max(times, default="") > (now() + datetime.timedelta(hours=1)).strftime("%Y-%m-%dT%H:%M:%SZ")
+    until(has_later_heartbeat, "no heartbeat has the wrong time")
+    cluster.n1.start()
+    until(lambda: operator.ctl("user", "delete", "former", code=(0, 1)).code == 0, "the member does not serve")
+    cluster.back_up()
+    operator.covey("restore", "-i", "key.txt", "--yes")
+    assert "former" not in operator.ctl("user", "list").stdout
+
+
+@pytest.mark.qualify("backups")
 def test_a_backup_that_was_due_during_an_outage_follows_it(env, directory):
     cluster = BackedUpCluster(env, directory, schedule=(now() + datetime.timedelta(seconds=90)).strftime("%H:%M:%S"))
     report = cluster.backup_host().root / "var/lib/covey-backup/main/report.json"

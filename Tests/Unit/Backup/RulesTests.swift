@@ -203,6 +203,13 @@ private let child: BackupManifest = {
         #expect(week.pruningTime(old, now: now) == now, "a pause before the window is irrelevant")
     }
 
+    @Test func `the first backup after a clock was set back stays, because no restore to a time gets past the later timestamps`() {
+        let windowOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
+        let all = [(10, "13:00"), (20, "13:40"), (30, "13:50"), (40, "14:00")].map { manifest($0, "2026-12-18T\($1):00Z") }
+        let segments = [segment(11...19, "2026-12-18T16:00:00Z"), segment(20...45, "2026-12-18T14:10:00Z", run: "0b")]
+        #expect(verdict(listing(all, segments), windowOnly).backups.map(\.revision) == [30])
+    }
+
     @Test func `the first backup for a new key stays, so that later moments do not need the old one`() {
         let windowOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
         var all = [(10, "13:00"), (20, "13:40"), (30, "13:50"), (40, "14:00")].map { manifest($0, "2026-12-18T\($1):00Z") }

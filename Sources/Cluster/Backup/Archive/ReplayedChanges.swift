@@ -20,10 +20,23 @@ final class ReplayedChanges {
     /// The restore point has been passed; later changes of the run are ignored.
     private(set) var isComplete = false
 
+    /// Where a state belongs in the cluster's history. The time decides last, because a clock may have been wrong.
+    private struct Position {
+        var revision: Int64 = 0
+        /// 0 if it is not known.
+        var index: UInt64 = 0
+        var time = BackupTimestamp(seconds: 0)
+
+        func isBefore(_ other: Position) -> Bool {
+            if revision != other.revision { return revision < other.revision }
+            return index != other.index && min(index, other.index) > 0 ? index < other.index : time < other.time
+        }
+    }
+
     /// The state according to the current run, and when it last changed.
-    private var run = (state: ClusterState(), changed: BackupTimestamp(seconds: 0))
+    private var run = (state: ClusterState(), changed: Position())
     /// The most recent state of the earlier runs. It has no buckets while that of the full backup is the most recent.
-    private var newest: (state: ClusterState, changed: BackupTimestamp)
+    private var newest: (state: ClusterState, changed: Position)
     /// The keys whose lease had not been recorded when they were written, because the state is read only at intervals.
     private var unrecordedLeases: [[UInt8]: Int64] = [:]
     /// What later records say about those leases.
@@ -33,12 +46,12 @@ final class ReplayedChanges {
 
     init(_ chain: RestoreChain, keepingHistoryFrom first: Int64, near path: String) throws(ArchiveError) {
         (revision, moment, restorePoint) = (chain.base.facts.revision, chain.base.taken, chain.restorePoint)
-        newest = (ClusterState(), chain.base.taken)
+        newest = (ClusterState(), Position(revision: revision, index: chain.base.facts.index, time: moment))
         history = try ReplayedHistory(after: chain.base.facts.revision, keepingFrom: first, near: path)
     }
 
     /// The buckets that replace those of the full backup.
-    var state: ClusterState { run.changed >= newest.changed ? run.state : newest.state }
+    var state: ClusterState { run.changed.isBefore(newest.changed) ? newest.state : run.state }
 
     /// The leases to add unless they exist.
     var referencedLeases: [([UInt8], [UInt8])] {
@@ -53,8 +66,8 @@ final class ReplayedChanges {
         let name = "the changes after revision \(segment.header.first - 1)"
         if segment.header.isEncrypted && identities.isEmpty { throw .needsKey(name: name, recipients: ["the cluster's recipients"]) }
         if segment.header.sequence == 0 {
-            if run.changed >= newest.changed { newest = run }
-            run = (ClusterState(), BackupTimestamp(seconds: 0))
+            if !run.changed.isBefore(newest.changed) { newest = run }
+            run = (ClusterState(), Position())
             // A timestamp is only an upper bound, and this run may have an earlier one for the next revision.
             if segment.header.first <= revision + 1 { isComplete = false }
         }
@@ -69,7 +82,7 @@ final class ReplayedChanges {
             while let record = try next() {
                 switch record {
                 case .lease(let id, let seconds): laterLeases[ClusterState.leaseKey(id)] = LeasePB.Lease(id: id, ttl: seconds).encoded()
-                case .state(let difference): add(difference)
+                case .state(let difference): add(difference, index: segment.header.index)
                 case .change(let change, let timestamp): try add(change, timestamp)
                 }
             }
@@ -77,7 +90,7 @@ final class ReplayedChanges {
         do throws(ChangeSegmentCorruption) { try reader.finish() } catch { throw .damaged(name: name, what: error.what) }
     }
 
-    private func add(_ difference: CoveyPB.State) {
+    private func add(_ difference: CoveyPB.State, index: UInt64) {
         let time = BackupTimestamp(nanoseconds: difference.time)
         guard difference.revision <= revision, !isBeyond(difference.revision, time) else {
             for entry in difference.entries where entry.bucket == ClusterState.leases && laterLeases[entry.key] == nil {
@@ -86,7 +99,7 @@ final class ReplayedChanges {
             return
         }
         run.state.apply(difference)
-        run.changed = time
+        run.changed = Position(revision: difference.revision, index: index, time: time)
         unrecordedLeases = unrecordedLeases.filter { run.state.lease($0.value) == nil }
     }
 

@@ -87,7 +87,7 @@ package struct RestoreChain: Equatable, Sendable {
         promised = reach
         if case .backup = restorePoint { return }
         // A busy cluster writes no heartbeat, so it can be of a run from long before the base, which may have another key.
-        let heartbeat = heartbeat.flatMap { $0.complete < base.name.taken && $0.last <= base.facts.revision ? nil : $0 }
+        let heartbeat = heartbeat.flatMap { ($0.last, $0.complete) < (base.facts.revision, base.name.taken) ? nil : $0 }
         self.heartbeat = heartbeat
         self.runs = runs.filter { !$0.precedes(base) || $0.id == heartbeat?.run }
         for run in self.runs {

@@ -98,6 +98,7 @@ package struct RetentionPolicy: Equatable, Sendable {
     /// or the keys to which the later changes are encrypted.
     private func bases(among window: ArraySlice<BackupManifest>, _ runs: [ChangeRun]) -> [BackupName] {
         var (bases, reach, previous) = ([BackupName](), Int64(0), BackupManifest?.none)
+        var baseRevision: Int64 = 0
         for backup in window {
             defer { previous = backup }
             if let previous {
@@ -106,8 +107,13 @@ package struct RetentionPolicy: Equatable, Sendable {
                 let isCovered =
                     reach >= backup.facts.revision && (isSameAccess || previous.streamsAccessControl && backup.streamsAccessControl)
                 let addsKeys = backup.hasCAKeys && !previous.hasCAKeys || Set(backup.recipients) != Set(previous.recipients)
-                if isCovered && !addsKeys || runs.isEmpty { continue }
+                // A restore to a time stops at the first change with a later timestamp.
+                let followsWrongClock = runs.contains { run in
+                    (baseRevision..<backup.facts.revision).contains(run.end.revision) && run.end.moment.seconds > backup.taken.seconds + 5
+                }
+                if isCovered && !addsKeys && !followsWrongClock || runs.isEmpty { continue }
             }
+            baseRevision = backup.facts.revision
             bases.append(backup.name)
             reach = RestoreChain(.newest, base: backup, runs: runs).reach.revision
         }
