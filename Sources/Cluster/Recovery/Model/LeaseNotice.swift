@@ -9,13 +9,18 @@ package enum LeaseNotice {
 
         """
 
+    /// Unlike an expiry, a restore takes a lock from a holder whose own timer still runs.
+    private static let runningHolders =
+        "  - A program that holds a lock now may keep acting until it next renews its lease, BESIDE THE NEW HOLDER. Stop it first.\n"
+
     /// An unlisted Patroni may use any namespace.
     private static let patroniHint = "  - If Patroni uses this cluster, it can LOSE COMMITTED ROWS. FIRST follow docs/how-to/patroni.md\n"
 
     /// For a plan. `counts` has the leased keys by prefix; nil if they are unknown. `listsPatroni` is nil if there is no inventory.
     package static func text(_ counts: [(prefix: String, count: Int64)]?, areDropped: Bool, listsPatroni: Bool? = nil) -> String {
         let hasPatroni = listsPatroni == true || counts?.contains { $0.prefix.hasPrefix(patroniNamespace) } == true
-        return leases(counts, areDropped: areDropped) + (hasPatroni ? patroniWarning : listsPatroni == nil ? "" : patroniHint)
+        let patroni = hasPatroni ? patroniWarning : listsPatroni == nil ? "" : patroniHint
+        return leases(counts, areDropped: areDropped) + (listsPatroni == nil ? "" : runningHolders) + patroni
     }
 
     private static func leases(_ counts: [(prefix: String, count: Int64)]?, areDropped: Bool) -> String {
