@@ -42,6 +42,14 @@ import Testing
         }
     }
 
+    @Test(arguments: [("128MiB", true), ("512MiB", false)])
+    func `a quota below the store's size is a loss`(quota: String, isLoss: Bool) throws {
+        var view = try Fixture.view(of: Fixture.record())
+        view.members["kv1"]?.facts?.storeBytes = 200 << 20
+        let desired = DesiredState(inventory: try Fixture.document(generation: 0, spec: "storage: {quota: \(quota)}").inventory)
+        #expect(try ChangePlanner.plan(desired, view).impact.losses.contains(.fullStore) == isLoss)
+    }
+
     @Test func `a plan says that a sole voter is not restarted`() throws {
         var view = try Fixture.view([1])
         view.agents["kv1"]?.needsRestart = true

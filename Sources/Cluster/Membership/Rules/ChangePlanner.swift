@@ -71,6 +71,11 @@ package struct ChangePlanner {
         if let index = planner.plan.steps.firstIndex(where: { $0.action == .publish }) {
             if desired.undoesChanges { planner.plan.steps[index].losses.append(.recentChanges) }
             if desired.mayRevoke { planner.plan.steps[index].losses += Loss.ofBackups(view.record?.content, under: desired.inventory) }
+            if case let quota = desired.inventory.quotaBytes, quota < view.record?.inventory.inventory.quotaBytes ?? 0,
+                view.members.values.contains(where: { $0.facts?.storeBytes ?? 0 >= quota })
+            {
+                planner.plan.steps[index].losses.append(.fullStore)
+            }
         }
         planner.addLossesOfApplications()
         return planner.plan

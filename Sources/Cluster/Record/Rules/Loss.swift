@@ -46,6 +46,8 @@ package enum Loss: Sendable, Hashable {
     case recentChanges
     /// The inventory ends the backups, their encryption, or the retention of some.
     case weakerBackups(String)
+    /// The inventory lowers the quota to less than the store's size.
+    case fullStore
     /// An application stops working, for the reason given.
     case application(String, String)
 
@@ -97,6 +99,7 @@ package enum Loss: Sendable, Hashable {
         case .backups(let host): "backups of \(host)"
         case .access(let summary): "repeat \(summary)"
         case .recentChanges: "undo"
+        case .fullStore: "full store"
         case .weakerBackups(let text): text.lowercased()
         case .application(let name, _): "cut off \(name)"
         case .leaveEtcd34: "leave 3.4"
@@ -134,6 +137,7 @@ package enum Loss: Sendable, Hashable {
         case .backups(let host): "DISTRUSTS any backups that \(host) has signed, even pinned ones: restoring them needs --accept-unsigned"
         case .access(let summary): "REPEATS what a rollback has undone: \(summary)"
         case .recentChanges: "UNDOES changes that were applied recently. If the file is outdated, update your checkout instead"
+        case .fullStore: "STOPS ALL WRITES: the store is larger than the new quota. Delete, compact and defragment first"
         case .weakerBackups(let text): text
         case .application(let name, let reason): "CUTS OFF \(name): \(reason)"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
