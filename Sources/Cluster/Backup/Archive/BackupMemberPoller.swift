@@ -32,6 +32,8 @@ final class BackupMemberPoller: Sendable {
     private let timeline: BackupTimeline
     private let state = Mutex(State())
     private let clocks: @Sendable ([String]) async -> ClockComparison.Offsets
+    /// The hosts that were outvoted. That holds while too few hosts respond for another vote.
+    private let wrongClocks = Mutex<Set<String>>([])
     private let currentClock = Mutex(ClusterRevisionClock())
     /// Members are polled one after another under load, so small differences are normal.
     private static let lagMax: UInt64 = 20_000
@@ -70,9 +72,10 @@ final class BackupMemberPoller: Sendable {
             if member.name == host { seen.own = endpoint }
         }
         seen.peers = found.filter { $0.isUp && $0.name != host }.map(\.name)
-        let comparison = await compareClocks(with: seen.peers)
-        seen.isOutvoted = comparison.isOutvoted(host)
-        found.removeAll { comparison.isOutvoted($0.name) }
+        _ = await compareClocks(with: seen.peers)
+        let wrong = wrongClocks.withLock { $0 }
+        seen.isOutvoted = wrong.contains(host)
+        found.removeAll { wrong.contains($0.name) }
         if let revision = RevisionClock.confirmed(revisions) { clock.record(revision) }
         // Without a readable list, the election depends on the members alone.
         let listed = bestEffort { try FileSystem.read(directory + "/" + BackupRunner.failedWorkersName) } ?? []
@@ -90,7 +93,11 @@ final class BackupMemberPoller: Sendable {
 
     private func compareClocks(with peers: [String]) async -> ClockComparison {
         let comparison = ClockComparison(of: host, with: await clocks(peers))
-        if comparison.isOutvoted(host) { clock.spoil() }
+        let isWrong = wrongClocks.withLock { wrong in
+            if comparison.isConclusive || peers.isEmpty { wrong = Set((peers + [host]).filter(comparison.isOutvoted)) }
+            return wrong.contains(host)
+        }
+        if isWrong { clock.spoil() }
         return comparison
     }
 
