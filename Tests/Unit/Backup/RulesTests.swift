@@ -210,6 +210,11 @@ private let child: BackupManifest = {
         #expect(verdict(listing(all, segments), windowOnly).backups.map(\.revision) == [30])
     }
 
+    @Test func `a backup with too early a time does not expire the changes before it`() {
+        let all = [manifest(10, "2026-12-18T13:00:00Z"), manifest(20, "2026-12-18T14:00:00Z"), manifest(30, "2026-12-10T14:10:00Z")]
+        #expect(verdict(listing(all, [segment(11...25, "2026-12-18T14:05:00Z")])).changeFiles == [])
+    }
+
     @Test func `the first backup for a new key stays, so that later moments do not need the old one`() {
         let windowOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
         var all = [(10, "13:00"), (20, "13:40"), (30, "13:50"), (40, "14:00")].map { manifest($0, "2026-12-18T\($1):00Z") }

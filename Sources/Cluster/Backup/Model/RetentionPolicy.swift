@@ -83,7 +83,8 @@ package struct RetentionPolicy: Equatable, Sendable {
                 verdict.changeFiles += runs.flatMap(\.files)
                 continue
             }
-            let window = verified[(verified.lastIndex { $0.taken <= windowStart } ?? 0)...]
+            // A backup that was taken with a clock that was behind must not expire those before it.
+            let window = verified[max(0, verified.prefix { $0.taken <= windowStart }.count - 1)...]
             guard let base = window.first else { continue }
             kept.formUnion(bases(among: window, runs))
             // Without changes, only this one can undo the restore that has ended the timeline.

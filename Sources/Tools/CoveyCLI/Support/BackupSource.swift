@@ -235,6 +235,15 @@ struct BackupSource: Sendable {
         let wanted = try point ?? (word == nil ? usually : nil) ?? .backup(try catalog.find(word ?? "latest", in: timeline))
         let found = try catalog.candidates(wanted, in: timeline, acceptsUnverified: values.bool("accept-unverified"))
         if case .suspect(let why) = found[0].chain.base.state { Self.warn("this backup is suspect: \(why)") }
+        if case .moment(let moment) = wanted, case let base = found[0].chain.base,
+            let earlier = found[0].source.listing.bases(of: base.name.timeline).first(where: {
+                $0.facts.revision < base.facts.revision && $0.taken > moment
+            })
+        {
+            Self.warn(
+                "the clocks have been wrong: backup \(earlier.name.short) has a later time than \(base.name.short), but a lower revision. "
+                    + "The data may be from after the requested time: check it, or use --revision")
+        }
         return found
     }
 
