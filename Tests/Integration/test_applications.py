@@ -1547,6 +1547,10 @@ def test_a_restore_of_a_prefix_leaves_patronis_keys_alone(env, directory):
         for option in (f"--key={key}", f"--prefix={key[:-1]}"):
             assert f"left out: {scope}" in operator.covey("restore", "old.db", option, "--overwrite", code=3)
             assert "new" in operator.ctl("get", key).stdout
+    assert "-f COPY" in operator.covey("restore", "old.db", "--prefix=/bank/", "--overwrite", code=3)
+    (operator.directory / "copy.yaml").write_text(operator.file.read_text().replace("kind: patroni, ", ""))
+    operator.covey("restore", "old.db", "--prefix=/bank/", "--overwrite", "-f", "copy.yaml")
+    assert "old" in operator.ctl("get", "/bank/status").stdout
     operator.configure(applications=None)
     operator.covey("apply", "--yes")
     assert "If Patroni uses this cluster" in operator.covey("restore", "old.db", "--dry-run")

@@ -282,12 +282,17 @@ private struct RestoreBackupCommand {
     private func pairsExceptPatronis(_ keys: KeyRestore, selection: String, _ client: Client) async throws(OperationError)
         -> [KeyRestore.KeyValue]
     {
-        var known = command.inventory.applications.filter { $0.kind == .patroni }.flatMap(\.writePrefixes).map { Array($0.utf8) }
-        do { known += try await keys.patroniScopes(around: Array(selection.utf8), client) } catch { throw OperationError(error) }
-        let scopes = Set(known).filter { scope in keys.pairs.contains { $0.key.starts(with: scope) } }
-        let notice = scopes.map { String(decoding: $0, as: UTF8.self).reported }.sorted().map {
+        let listed = command.inventory.applications.filter { $0.kind == .patroni }.flatMap(\.writePrefixes).map { Array($0.utf8) }
+        let found: [[UInt8]]
+        do { found = try await keys.patroniScopes(around: Array(selection.utf8), client) } catch { throw OperationError(error) }
+        let scopes = Set(listed + found).filter { scope in keys.pairs.contains { $0.key.starts(with: scope) } }
+        var notice = scopes.map { String(decoding: $0, as: UTF8.self).reported }.sorted().map {
             "left out: \($0), because Patroni can lose rows if it sees old keys. See docs/how-to/patroni.md\n"
         }.joined()
+        if !scopes.isEmpty, found.isEmpty {
+            notice += "If that application is another client of the JSON gateway, remove its `kind` in a copy of the inventory, "
+            notice += "and repeat this with -f COPY. Do not apply the copy.\n"
+        }
         let pairs = keys.pairs.filter { pair in !scopes.contains { pair.key.starts(with: $0) } }
         guard !pairs.isEmpty else { throw OperationError(.refused, text: notice + "No other key was selected, so nothing was restored") }
         TerminalOutput.data(notice)
