@@ -352,7 +352,9 @@ def test_a_host_with_a_wrong_clock_leaves_the_backups_to_another(env, directory)
 
 
 @pytest.mark.qualify("backups")
-def test_users_from_before_the_clock_was_corrected_are_not_restored(env, directory):
+@pytest.mark.parametrize("is_idle", [
+    False, pytest.param(True, marks=pytest.mark.xfail(reason="full backups of the same revision are ordered by their times"))])
+def test_users_from_before_the_clock_was_corrected_are_not_restored(env, directory, is_idle):
     cluster = BackedUpCluster(env, directory, voters=1)
     operator = cluster.operator
     operator.ctl("user", "add", "former", "--no-password")
@@ -364,7 +366,11 @@ def test_users_from_before_the_clock_was_corrected_are_not_restored(env, directo
     until(has_later_heartbeat, "no heartbeat has the wrong time")
     cluster.n1.start()
     until(lambda: operator.ctl("user", "delete", "former", code=(0, 1)).code == 0, "the member does not serve")
-    cluster.back_up()
+    # A restore considers the last two full backups.
+    for _ in range(2):
+        if not is_idle:
+            operator.ctl("put", "later", "")
+        cluster.back_up()
     operator.covey("restore", "-i", "key.txt", "--yes")
     assert "former" not in operator.ctl("user", "list").stdout
 
