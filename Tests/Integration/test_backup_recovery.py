@@ -352,8 +352,7 @@ def test_a_host_with_a_wrong_clock_leaves_the_backups_to_another(env, directory)
 
 
 @pytest.mark.qualify("backups")
-@pytest.mark.parametrize("is_idle", [
-    False, pytest.param(True, marks=pytest.mark.xfail(reason="full backups of the same revision are ordered by their times"))])
+@pytest.mark.parametrize("is_idle", [False, True])
 def test_users_from_before_the_clock_was_corrected_are_not_restored(env, directory, is_idle):
     cluster = BackedUpCluster(env, directory, voters=1)
     operator = cluster.operator

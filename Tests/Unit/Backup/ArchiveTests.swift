@@ -253,7 +253,7 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
 
     @Test func `a restore fails unless it has the Raft entry that a recovery plan promised`() throws {
         var chain = try #require(try listing.chains(to: .revision(120), in: timeline).first)
-        #expect(try chain.base.facts.index == 9 && archive.reach(of: chain).index == 240)
+        #expect(try chain.base.facts.index == 9 && archive.reach(of: chain).point.index == 240)
         chain.requiredIndex = 241
         #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: .init(named: directory("x.db"))) }
     }

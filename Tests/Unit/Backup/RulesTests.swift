@@ -210,6 +210,23 @@ private let child: BackupManifest = {
         #expect(verdict(listing(all, segments), windowOnly).backups.map(\.revision) == [30])
     }
 
+    @Test func `backups and changes of one revision are ordered by their Raft index, whatever the clock said`() {
+        var ahead = manifest(10, "2026-12-18T16:00:00Z")
+        ahead.facts.index = 20
+        var changes = segment(11...11, "2026-12-18T14:00:00Z")
+        changes.last = 10
+        changes.index = 21
+        let chain = listing([ahead], [changes]).chains(to: .newest, in: timeline).first
+        #expect(chain?.runs.flatMap(\.files) == [changes] && chain?.promised.index == 21)
+
+        var corrected = manifest(10, "2026-12-18T14:05:00Z")
+        corrected.facts.index = 21
+        let both = listing([ahead, corrected], [changes])
+        #expect(both.bases(of: timeline) == [ahead, corrected])
+        let newestOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 1)
+        #expect(!verdict(both, newestOnly).backups.contains(corrected.name))
+    }
+
     @Test func `a backup with too early a time does not expire the changes before it`() {
         let all = [manifest(10, "2026-12-18T13:00:00Z"), manifest(20, "2026-12-18T14:00:00Z"), manifest(30, "2026-12-10T14:10:00Z")]
         #expect(verdict(listing(all, [segment(11...25, "2026-12-18T14:05:00Z")])).changeFiles == [])

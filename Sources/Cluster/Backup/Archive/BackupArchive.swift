@@ -94,17 +94,14 @@ package final class BackupArchive {
         let known = Set(listing.manifests.map(\.name.timeline))
         // A heartbeat may outlive the pruning of its timeline, so only one that is newer than all backups counts.
         let newest = listing.manifests.map(\.taken).max() ?? BackupTimestamp(seconds: 0)
-        var found = listing.heartbeats.filter { !known.contains($0.key) && $0.value.complete > newest }.mapValues {
-            RecoveryPoint(revision: $0.last, moment: $0.complete)
-        }
+        var found = listing.heartbeats.filter { !known.contains($0.key) && $0.value.complete > newest }.mapValues(\.end)
         for (timeline, files) in Dictionary(grouping: listing.changeFiles, by: \.timeline) where !known.contains(timeline) {
             for file in files.sorted(by: { $0.last < $1.last }).suffix(2) {
                 do throws(ArchiveError) { try stream.verify(file) } catch {
                     guard error.isDamage else { throw error }
                     continue
                 }
-                let point = RecoveryPoint(revision: file.last, moment: file.complete)
-                found[timeline] = max(found[timeline] ?? point, point)
+                found[timeline] = max(found[timeline] ?? file.end, file.end)
             }
         }
         return found
@@ -262,14 +259,14 @@ package final class BackupArchive {
         case .revision(let revision): isReached = changes.revision == revision
         case .newest:
             restored.point = end.point
-            isReached = end.point.revision >= chain.promised.revision && end.point.moment >= chain.promised.moment
+            isReached = end.point.covers(chain.promised)
         case .moment(let moment):
             (restored.point.moment, restored.isEarlier) = (max(observed, changes.moment), observed < moment)
             isReached = observed >= moment || end.damage.isEmpty && end.point.moment > moment
         }
-        guard isReached, end.index >= chain.requiredIndex, restored.point.moment >= chain.requiredMoment else {
+        guard isReached, end.point.index >= chain.requiredIndex, restored.point.moment >= chain.requiredMoment else {
             let point = wanted == nil ? end.point : restored.point
-            let isCut = chain.promised.revision > end.point.revision || chain.promised.moment > end.point.moment
+            let isCut = !end.point.covers(chain.promised)
             let gap = isCut ? "the changes that follow are missing, although later ones exist" : "no later changes were uploaded"
             throw .endsEarly(chain.base.name.timeline, point, reason: end.damage.first?.description ?? gap)
         }

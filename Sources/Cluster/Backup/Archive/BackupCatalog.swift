@@ -60,13 +60,14 @@ package final class BackupCatalog {
 
     /// Finds a full backup by user input: `latest`, a revision, or the beginning of its name.
     package func find(_ text: String, in timeline: BackupTimeline? = nil) throws(ArchiveError) -> BackupName {
-        if text == "latest", let newest = try candidates(.newest, in: timeline).map(\.chain.base.name).max() { return newest }
-        let all = Set(sources.flatMap(\.listing.allManifests).map(\.name)).filter { timeline == nil || $0.timeline == timeline }.sorted()
+        if text == "latest", let newest = try candidates(.newest, in: timeline).map(\.chain.base).max() { return newest.name }
+        let all = sources.flatMap(\.listing.allManifests).sorted().map(\.name).filter { timeline == nil || $0.timeline == timeline }
         let exact = all.filter { $0.description == text || "\($0.revision)" == text }
         let found = exact.isEmpty ? all.filter { $0.short.hasPrefix(text) } : exact
         guard let last = found.last else { throw .failed("there is no backup \(text); see: \(Remedy.show(.backups))") }
         guard found.allSatisfy({ $0.timeline == last.timeline && $0.revision == last.revision }) else {
-            throw .failed("\(text) matches several backups: " + found.map(\.short).joined(separator: ", ") + "; use a longer prefix")
+            let names = Set(found).sorted().map(\.short)
+            throw .failed("\(text) matches several backups: " + names.joined(separator: ", ") + "; use a longer prefix")
         }
         return last
     }
@@ -94,9 +95,9 @@ package final class BackupCatalog {
             // A target or an older backup that has less must not stand in for a damaged one.
             let revision = found.map(\.chain.promised.revision).max() ?? 0
             for index in found.indices { found[index].chain.promised.revision = revision }
-            return found.sorted { ($0.chain.reach, $0.chain.base.name) > ($1.chain.reach, $1.chain.base.name) }
+            return found.sorted { ($0.chain.reach, $0.chain.base) > ($1.chain.reach, $1.chain.base) }
         }
-        return found.sorted { $0.chain.base.name > $1.chain.base.name }
+        return found.sorted { $0.chain.base > $1.chain.base }
     }
 
     private func checkIsUnambiguous(_ timeline: BackupTimeline, _ point: RestoreChain.RestorePoint) throws(ArchiveError) {
@@ -143,9 +144,9 @@ package final class BackupCatalog {
                     + (own.map { "To use the authenticated timeline instead, add: --timeline \($0.short)\n" } ?? "")
                     + "Only if you know that \(timeline.short) is this cluster's timeline, and trust the target, add: --accept-unsigned")
         }
-        guard let oldest = sources.flatMap({ $0.listing.bases(of: timeline) }).min(by: { $0.name < $1.name }) else {
+        guard let oldest = sources.flatMap({ $0.listing.bases(of: timeline) }).min() else {
             let all = sources.flatMap(\.listing.manifests).filter { $0.name.timeline == timeline }
-            if all.allSatisfy(\.state.isSuspect), let last = all.map(\.name).max() {
+            if all.allSatisfy(\.state.isSuspect), let last = all.max()?.name {
                 return .failed(
                     "timeline \(id) has only suspect backups, which a restore never uses. The subcommand `backup get` writes one to a "
                         + "snapshot file if you give its name: \(last.short)")
@@ -168,7 +169,7 @@ package final class BackupCatalog {
                 let result = try candidate.source.archive.replanning(candidate.chain) { chain throws(ArchiveError) in
                     // A new chain must deliver what the planned one would have.
                     var current = Candidate(source: candidate.source, chain: chain)
-                    current.chain.promised.advance(to: candidate.chain.promised.revision, candidate.chain.promised.moment)
+                    current.chain.promised.advance(to: candidate.chain.promised)
                     current.chain.requiredIndex = candidate.chain.requiredIndex
                     return (candidate: current, value: try body(current))
                 }

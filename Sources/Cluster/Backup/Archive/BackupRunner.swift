@@ -521,6 +521,8 @@ package final class BackupRunner: Sendable {
         var staged = try await StagedSnapshot.take(client, own, to: path, rateBytesMax: rate, leavesFree: settings.bytesFree) {
             reportFile.phase("copying the store of \(settings.host): \($0)")
         }
+        // A store may not record entries that change nothing, but the copy must not seem older than the changes before it.
+        staged.facts.index = max(staged.facts.index, status.raftAppliedIndex)
         reportFile.phase("waiting for the members' hashes")
         var found: VoterHashVerifier?
         // Unless the members differ, the hash after the copy may still succeed.

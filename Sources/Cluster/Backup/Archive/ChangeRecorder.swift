@@ -79,7 +79,8 @@ package final class ChangeRecorder: Sendable {
     package func closeGap(with backup: BackupManifest) {
         status.withLock { status in
             guard let gap = status.gap, gap <= backup.facts.revision else { return }
-            (status.gap, status.point) = (nil, RecoveryPoint(revision: backup.facts.revision, moment: backup.taken))
+            status.gap = nil
+            status.point = backup.point
         }
     }
 
@@ -220,7 +221,7 @@ package final class ChangeRecorder: Sendable {
                 buffer.withLock { $0.remove(next.header) }
                 (lastUpload, unconfirmed) = (Clock.monotonic(), next.content == nil ? nil : segment)
                 status.withLock { status in
-                    if status.gap == nil { status.point.advance(to: next.header.last, next.header.complete) }
+                    if status.gap == nil { status.point.advance(to: next.header.end) }
                     status.uploadFailure = nil
                 }
             } catch {

@@ -98,13 +98,12 @@ package struct ChangeStream {
         /// The chain that was read.
         package let chain: RestoreChain
         package var point: RecoveryPoint
-        package var index: UInt64
         package var term: UInt64
         package var damage: [ArchiveError] = []
 
         fileprivate mutating func advance(to header: ChangeSegmentHeader) {
-            point.advance(to: header.last, header.complete)
-            (index, term) = (max(index, header.index), max(term, header.term))
+            point.advance(to: header.end)
+            term = max(term, header.term)
         }
     }
 
@@ -116,10 +115,7 @@ package struct ChangeStream {
     func read(
         _ chain: RestoreChain, resumes: (ChangeRun) -> Bool = { _ in false }, _ body: (ChangeSegment) throws(ArchiveError) -> Bool
     ) throws(ArchiveError) -> End {
-        var end = End(
-            chain: chain,
-            point: RecoveryPoint(revision: chain.base.facts.revision, moment: chain.base.taken), index: chain.base.facts.index,
-            term: chain.base.facts.term)
+        var end = End(chain: chain, point: chain.base.point, term: chain.base.facts.term)
         var hasStopped = false
         runs: for run in chain.runs where !hasStopped || resumes(run) {
             var next: Int64 = 0
@@ -178,7 +174,8 @@ package struct ChangeStream {
         guard let first = files.first, let last = files.last else { return }
         let sequence = first.sequence.lowerBound...last.sequence.upperBound
         let merged = ChangeFileName(
-            first.timeline, first: first.first, last: last.last, complete: last.complete, .signed(run: first.run, sequence))
+            first.timeline, first: first.first, last: last.last, complete: last.complete, index: last.index,
+            .signed(run: first.run, sequence))
         let upload = try onTarget { () throws(TargetError) in try target.write(merged.description) }
         do throws(ArchiveError) {
             var next = sequence.lowerBound
@@ -254,7 +251,7 @@ private final class ChangeFileReader {
         guard header.timeline == file.timeline, header.run == file.run, let content = header.content,
             header.sequence == previous.map({ $0.sequence + 1 }) ?? file.sequence.lowerBound,
             header.first == previous.map({ $0.last + 1 }) ?? file.first,
-            header.sequence < file.sequence.upperBound || header.last == file.last && header.complete.seconds == file.complete.seconds
+            header.sequence < file.sequence.upperBound || header.fileName(through: header).end == file.end
         else { throw damaged("it has a segment that belongs elsewhere") }
         segment.content = try reader.read(Int(content.bytes))
         guard segment.content.count == content.bytes else { throw damaged("it is truncated") }

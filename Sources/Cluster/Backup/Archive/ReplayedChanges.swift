@@ -20,23 +20,12 @@ final class ReplayedChanges {
     /// The restore point has been passed; later changes of the run are ignored.
     private(set) var isComplete = false
 
-    /// Where a state belongs in the cluster's history. The time decides last, because a clock may have been wrong.
-    private struct Position {
-        var revision: Int64 = 0
-        /// 0 if it is not known.
-        var index: UInt64 = 0
-        var time = BackupTimestamp(seconds: 0)
-
-        func isBefore(_ other: Position) -> Bool {
-            if revision != other.revision { return revision < other.revision }
-            return index != other.index && min(index, other.index) > 0 ? index < other.index : time < other.time
-        }
-    }
+    private static let noChange = RecoveryPoint(revision: 0, moment: BackupTimestamp(seconds: 0))
 
     /// The state according to the current run, and when it last changed.
-    private var run = (state: ClusterState(), changed: Position())
+    private var run = (state: ClusterState(), changed: noChange)
     /// The most recent state of the earlier runs. It has no buckets while that of the full backup is the most recent.
-    private var newest: (state: ClusterState, changed: Position)
+    private var newest: (state: ClusterState, changed: RecoveryPoint)
     /// The keys whose lease had not been recorded when they were written, because the state is read only at intervals.
     private var unrecordedLeases: [[UInt8]: Int64] = [:]
     /// What later records say about those leases.
@@ -46,12 +35,12 @@ final class ReplayedChanges {
 
     init(_ chain: RestoreChain, keepingHistoryFrom first: Int64, near path: String) throws(ArchiveError) {
         (revision, moment, restorePoint) = (chain.base.facts.revision, chain.base.taken, chain.restorePoint)
-        newest = (ClusterState(), Position(revision: revision, index: chain.base.facts.index, time: moment))
+        newest = (ClusterState(), chain.base.point)
         history = try ReplayedHistory(after: chain.base.facts.revision, keepingFrom: first, near: path)
     }
 
     /// The buckets that replace those of the full backup.
-    var state: ClusterState { run.changed.isBefore(newest.changed) ? newest.state : run.state }
+    var state: ClusterState { run.changed < newest.changed ? newest.state : run.state }
 
     /// The leases to add unless they exist.
     var referencedLeases: [([UInt8], [UInt8])] {
@@ -66,8 +55,8 @@ final class ReplayedChanges {
         let name = "the changes after revision \(segment.header.first - 1)"
         if segment.header.isEncrypted && identities.isEmpty { throw .needsKey(name: name, recipients: ["the cluster's recipients"]) }
         if segment.header.sequence == 0 {
-            if !run.changed.isBefore(newest.changed) { newest = run }
-            run = (ClusterState(), Position())
+            if run.changed >= newest.changed { newest = run }
+            run = (ClusterState(), Self.noChange)
             // A timestamp is only an upper bound, and this run may have an earlier one for the next revision.
             if segment.header.first <= revision + 1 { isComplete = false }
         }
@@ -99,7 +88,7 @@ final class ReplayedChanges {
             return
         }
         run.state.apply(difference)
-        run.changed = Position(revision: difference.revision, index: index, time: time)
+        run.changed = RecoveryPoint(revision: difference.revision, index: index, moment: time)
         unrecordedLeases = unrecordedLeases.filter { run.state.lease($0.value) == nil }
     }
 

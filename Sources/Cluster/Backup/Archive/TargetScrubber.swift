@@ -21,7 +21,7 @@ package struct TargetScrubber: Sendable {
             for manifest in listing.bases(of: timeline) {
                 checks.append((manifest.snapshotName, { () throws(ArchiveError) in try verifier.verify(manifest) }))
             }
-            for backup in listing.rejected where backup.manifest.name.timeline == timeline && backup.manifest.name > oldest.name {
+            for backup in listing.rejected where backup.manifest.name.timeline == timeline && backup.manifest > oldest {
                 if listing.isGivenUp(backup) { continue }
                 damage.append("\(ArchiveError.unauthenticated(name: backup.manifest.name.manifest, reason: backup.reason))")
             }
@@ -49,11 +49,11 @@ package struct TargetScrubber: Sendable {
 extension BackupArchive {
     /// Whether the changes end before the point that the files promise, and no eviction explains that.
     package func isCutShort(_ end: ChangeStream.End, in listing: BackupListing) throws(ArchiveError) -> Bool {
-        let (reached, promised) = (end.point, end.chain.promised)
-        guard reached.revision < promised.revision || reached.moment < promised.moment else { return false }
+        let reached = end.point
+        if reached.covers(end.chain.promised) { return false }
         // The changes after an older backup expire, so the remaining ones may belong to a backup that was given up.
         let base = end.chain.base
-        let later = listing.rejected.filter { $0.manifest.name.timeline == base.name.timeline && $0.manifest.name > base.name }
+        let later = listing.rejected.filter { $0.manifest.name.timeline == base.name.timeline && $0.manifest > base }
         let hasOwnChanges = end.chain.runs.contains { $0.files[0].first <= base.facts.revision + 1 }
         if !hasOwnChanges, later.contains(where: listing.isGivenUp) { return false }
         for run in end.chain.runs where run.files[0].first <= reached.revision + 1 && run.end > reached {

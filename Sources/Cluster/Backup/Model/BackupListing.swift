@@ -58,9 +58,9 @@ package struct BackupListing: Sendable {
 
     /// An eviction gives up what the host has signed. Once a verified backup follows that, nothing is left to repair.
     package func isGivenUp(_ backup: Rejected) -> Bool {
-        let name = backup.manifest.name
+        let timeline = backup.manifest.name.timeline
         guard backup.isFromDistrustedHost else { return false }
-        return hasEnded(name.timeline, at: backup.manifest.taken) || bases(of: name.timeline).contains { $0.name > name }
+        return hasEnded(timeline, at: backup.manifest.taken) || bases(of: timeline).contains { $0 > backup.manifest }
     }
 
     /// Whether a verified backup follows the run.
@@ -107,7 +107,8 @@ package struct BackupListing: Sendable {
 
     /// Whether a backup of an earlier listing is gone as pruning removes it: with its manifest, and after a later one was verified.
     package func hasPruned(_ backup: BackupManifest) -> Bool {
-        sizes[backup.name.manifest] == nil && verified.contains { $0.taken > backup.taken }
+        guard sizes[backup.name.manifest] == nil else { return false }
+        return verified.contains { $0.name.timeline == backup.name.timeline ? $0 > backup : $0.taken > backup.taken }
     }
 
     /// Whether a file of an earlier listing is gone as pruning removes it: with the rest of its run, and after a later backup was verified.
@@ -123,7 +124,7 @@ package struct BackupListing: Sendable {
     /// The backups of a timeline that a restore may start from, the oldest first.
     package func bases(of timeline: BackupTimeline, acceptsUnverified: Bool = false) -> [BackupManifest] {
         manifests.filter { $0.name.timeline == timeline && (acceptsUnverified ? !$0.state.isSuspect : $0.state.isVerified) }
-            .sorted { $0.name < $1.name }
+            .sorted()
     }
 
     /// The ways to reach the point: from the last backup before it, and from the one before that, in case the last is damaged.
@@ -145,10 +146,10 @@ package struct BackupListing: Sendable {
         let runs = runs(of: timeline)
         var periods: [(from: RecoveryPoint, to: RecoveryPoint)] = []
         for base in bases(of: timeline) {
-            let start = RecoveryPoint(revision: base.facts.revision, moment: base.taken)
+            let start = base.point
             let reach = RestoreChain(.newest, base: base, runs: runs, heartbeat: heartbeats[timeline]).reach
             if let last = periods.last, last.to.revision >= start.revision, last.to.moment >= base.name.taken {
-                periods[periods.count - 1].to.advance(to: reach.revision, reach.moment)
+                periods[periods.count - 1].to.advance(to: reach)
             } else {
                 periods.append((start, reach))
             }
@@ -200,7 +201,7 @@ package struct TimelineHistory: Sendable {
 
     private static func entries(_ manifests: [BackupManifest]) -> [Entry] {
         Dictionary(grouping: manifests, by: \.name.timeline).map { timeline, backups in
-            let oldest = backups.min { $0.name < $1.name } ?? backups[0]
+            let oldest = backups.min() ?? backups[0]
             return Entry(
                 timeline: timeline, started: oldest.timelineStarted ?? oldest.taken, branch: oldest.branch,
                 firstRevision: oldest.facts.revision, lastBackup: backups.map(\.taken).max() ?? oldest.taken)

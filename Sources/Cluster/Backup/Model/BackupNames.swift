@@ -4,7 +4,7 @@
 //     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.operator.zst.age     inventory, ledger and CAs
 //     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.json                 its manifest, written last
 //     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.pin                  keeps it from being pruned
-//     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z-9c41e07b-0-0.changes
+//     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z-9c41e07b-0-0-931552.changes
 //     main/4f1c9a0b7d2e6c35/changes/known.json                                              heartbeat of an idle cluster
 //     main/4f1c9a0b7d2e6c35/record.json                                                     the newest cluster record
 //     main/4f1c9a0b7d2e6c35/rolled-back                                                     the cluster has left this history
@@ -87,9 +87,12 @@ package struct ChangeFileName: Hashable, Sendable, CustomStringConvertible {
     package var last: Int64
     /// The time up to which this file and its predecessors contain every change, rounded down to a second.
     package var complete: BackupTimestamp
+    /// The Raft index of the last segment; 0 if that is unknown.
+    package var index: UInt64
     package var format: Format
 
-    package init(_ timeline: BackupTimeline, first: Int64, last: Int64, complete: BackupTimestamp, _ format: Format) {
+    package init(_ timeline: BackupTimeline, first: Int64, last: Int64, complete: BackupTimestamp, index: UInt64 = 0, _ format: Format) {
+        self.index = index
         (self.timeline, self.first, self.last, self.format) = (timeline, first, last, format)
         self.complete = BackupTimestamp(seconds: complete.seconds)
     }
@@ -106,7 +109,7 @@ package struct ChangeFileName: Hashable, Sendable, CustomStringConvertible {
     package var description: String {
         let stem = "\(timeline.directory)changes/\(RevisionText.padded(first))-\(RevisionText.padded(last))-\(complete.compact)"
         return switch format {
-        case .signed(let run, let numbers): "\(stem)-\(run)-\(numbers.lowerBound)-\(numbers.upperBound).changes"
+        case .signed(let run, let numbers): "\(stem)-\(run)-\(numbers.lowerBound)-\(numbers.upperBound)-\(index).changes"
         case .unsigned(let isEncrypted): stem + ".zst" + (isEncrypted ? ".age" : "")
         }
     }
@@ -117,10 +120,11 @@ package struct ChangeFileName: Hashable, Sendable, CustomStringConvertible {
         else { return nil }
         if stem.count == 3, suffix == ".zst" || suffix == ".zst.age" {
             self.init(timeline, first: first, last: last, complete: complete, .unsigned(isEncrypted: suffix == ".zst.age"))
-        } else if stem.count == 6, suffix == ".changes", Hexadecimal.decode(String(stem[3])) != nil, let low = UInt32(stem[4]),
-            let high = UInt32(stem[5]), low <= high
+        } else if stem.count == 7, suffix == ".changes", Hexadecimal.decode(String(stem[3])) != nil, let low = UInt32(stem[4]),
+            let high = UInt32(stem[5]), low <= high, let index = UInt64(stem[6])
         {
-            self.init(timeline, first: first, last: last, complete: complete, .signed(run: String(stem[3]), Int64(low)...Int64(high)))
+            let format = Format.signed(run: String(stem[3]), Int64(low)...Int64(high))
+            self.init(timeline, first: first, last: last, complete: complete, index: index, format)
         } else {
             return nil
         }

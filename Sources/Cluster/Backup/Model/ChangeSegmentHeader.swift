@@ -34,7 +34,8 @@ package struct ChangeSegmentHeader: Equatable, Sendable {
 
     /// The name of a file with the segments from this one to `end`.
     package func fileName(through end: ChangeSegmentHeader) -> ChangeFileName {
-        ChangeFileName(timeline, first: first, last: end.last, complete: end.complete, .signed(run: run, sequence...end.sequence))
+        ChangeFileName(
+            timeline, first: first, last: end.last, complete: end.complete, index: end.index, .signed(run: run, sequence...end.sequence))
     }
 
     package var json: JSONValue {

@@ -3,21 +3,6 @@
 
 import Primitives
 
-/// The state of a cluster at a revision, which was the current one at `moment`.
-package struct RecoveryPoint: Equatable, Sendable, Comparable, CustomStringConvertible {
-    package var revision: Int64
-    package var moment: BackupTimestamp
-
-    package init(revision: Int64, moment: BackupTimestamp) { (self.revision, self.moment) = (revision, moment) }
-
-    package mutating func advance(to revision: Int64, _ moment: BackupTimestamp) {
-        (self.revision, self.moment) = (max(self.revision, revision), max(self.moment, moment))
-    }
-
-    package var description: String { "revision \(revision), as of \(BackupTimestamp(seconds: moment.seconds))" }
-    package static func < (a: RecoveryPoint, b: RecoveryPoint) -> Bool { (a.revision, a.moment) < (b.revision, b.moment) }
-}
-
 /// The files of one run of segments. They may overlap, if a merge was interrupted.
 package struct ChangeRun: Equatable, Sendable {
     package let files: [ChangeFileName]
@@ -27,9 +12,7 @@ package struct ChangeRun: Equatable, Sendable {
     package var id: String { files[0].run }
     package var timeline: BackupTimeline { files[0].timeline }
     /// What the run's files reach, including those behind a missing one.
-    package var end: RecoveryPoint {
-        files.reduce(into: RecoveryPoint(revision: 0, moment: files[0].complete)) { $0.advance(to: $1.last, $1.complete) }
-    }
+    package var end: RecoveryPoint { files.reduce(into: files[0].end) { $0.advance(to: $1.end) } }
     package var segmentCount: Int64 { contiguous.last.map { $0.sequence.upperBound + 1 } ?? 0 }
     package var isBroken: Bool { files.contains { $0.sequence.upperBound >= segmentCount } }
 
@@ -48,10 +31,7 @@ package struct ChangeRun: Equatable, Sendable {
     }
 
     /// Whether the backup has everything that is in this run.
-    package func precedes(_ backup: BackupManifest) -> Bool {
-        let end = end
-        return end.revision < backup.facts.revision || end.revision == backup.facts.revision && end.moment < backup.name.taken
-    }
+    package func precedes(_ backup: BackupManifest) -> Bool { end.precedes(backup) }
 }
 
 package struct RestoreChain: Equatable, Sendable {
@@ -83,21 +63,21 @@ package struct RestoreChain: Equatable, Sendable {
     /// `runs` and `heartbeat` are those of the base's timeline.
     package init(_ restorePoint: RestorePoint, base: BackupManifest, runs: [ChangeRun], heartbeat: ChangeSegmentHeader? = nil) {
         (self.restorePoint, self.base) = (restorePoint, base)
-        reach = RecoveryPoint(revision: base.facts.revision, moment: base.taken)
+        reach = base.point
         promised = reach
         if case .backup = restorePoint { return }
         // A busy cluster writes no heartbeat, so it can be of a run from long before the base, which may have another key.
-        let heartbeat = heartbeat.flatMap { ($0.last, $0.complete) < (base.facts.revision, base.name.taken) ? nil : $0 }
+        let heartbeat = heartbeat.flatMap { $0.end.precedes(base) ? nil : $0 }
         self.heartbeat = heartbeat
         self.runs = runs.filter { !$0.precedes(base) || $0.id == heartbeat?.run }
         for run in self.runs {
-            promised.advance(to: run.end.revision, run.end.moment)
+            promised.advance(to: run.end)
             guard let last = run.contiguous.last, run.contiguous[0].first <= reach.revision + 1 else { continue }
-            reach.advance(to: last.last, last.complete)
+            reach.advance(to: last.end)
             if let heartbeat, heartbeat.run == run.id, heartbeat.sequence == run.segmentCount {
-                reach.advance(to: heartbeat.last, heartbeat.complete)
+                reach.advance(to: heartbeat.end)
             }
         }
-        if let heartbeat { promised.advance(to: heartbeat.last, heartbeat.complete) }
+        if let heartbeat { promised.advance(to: heartbeat.end) }
     }
 }

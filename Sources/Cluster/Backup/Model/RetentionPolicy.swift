@@ -59,7 +59,7 @@ package struct RetentionPolicy: Equatable, Sendable {
 
     /// What has expired in these timelines, oldest first. Backups that are not authenticated neither expire nor displace others.
     package func removable(_ listing: BackupListing, in timelines: Set<BackupTimeline>, now: BackupTimestamp) -> Verdict {
-        let manifests = listing.manifests.filter { timelines.contains($0.name.timeline) }.sorted { $0.name < $1.name }
+        let manifests = listing.manifests.filter { timelines.contains($0.name.timeline) }.sorted()
         let history = TimelineHistory(manifests).entries.map(\.timeline)
         let ascending = history.flatMap { timeline in manifests.filter { $0.name.timeline == timeline } }
         guard let newest = ascending.lastIndex(where: \.state.isVerified) else {

@@ -43,7 +43,7 @@ private struct BackupOverview {
             source.listing.manifests.map { (source, $0, true) } + source.listing.rejected.map { (source, $0.manifest, false) }
         }
         for timeline in order {
-            for (source, manifest, isSigned) in rows.filter({ $0.1.name.timeline == timeline }).sorted(by: { $0.1.name < $1.1.name }) {
+            for (source, manifest, isSigned) in rows.filter({ $0.1.name.timeline == timeline }).sorted(by: { $0.1 < $1.1 }) {
                 let isPinned = source.listing.pinned.contains(manifest.name)
                 let state = [
                     isSigned ? manifest.state.label : "unauthenticated", isPinned ? "pinned" : nil,
@@ -121,7 +121,7 @@ private struct BackupOverview {
     private func describe(_ newest: BackupCatalog.Candidate) -> [String] {
         let (chain, source) = (newest.chain, newest.source)
         let sizes = chain.runs.flatMap(\.contiguous).map { source.listing.sizes[$0.description] ?? 0 }
-        var point = RecoveryPoint(revision: chain.base.facts.revision, moment: chain.base.taken)
+        var point = chain.base.point
         var warning: String?
         do throws(ArchiveError) {
             if sizes.reduce(0, { ($0 + $1.bounded).bounded }) > Self.verifiedBytesMax {

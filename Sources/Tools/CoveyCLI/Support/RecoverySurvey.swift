@@ -67,7 +67,7 @@ struct RecoverySurvey: Sendable {
                     sources.append(
                         RecoverySource(
                             .backup(target: target.name, isEncrypted: chain.base.isEncrypted), timeline: ClusterID(timeline.id),
-                            revision: end.point.revision, time: end.point.moment.seconds, index: end.index, term: end.term))
+                            revision: end.point.revision, time: end.point.moment.seconds, index: end.point.index, term: end.term))
                     problems += end.damage.prefix(1).map { "\(target.name): \($0)" }
                 } catch { problems.append("backups were not inspected: \(error)") }
             }
