@@ -352,6 +352,31 @@ def test_a_host_with_a_wrong_clock_leaves_the_backups_to_another(env, directory)
 
 
 @pytest.mark.qualify("backups")
+def test_a_restore_to_a_time_warns_of_a_clock_that_nobody_confirmed(env, directory):
+    cluster = BackedUpCluster(env, directory)
+    operator = cluster.operator
+    operator.ctl("put", "data/key", "value")
+
+    def read_now():
+        cluster.wait_until_uploaded()
+        moment = text(now())
+        cluster.wait_until_uploaded()
+        return operator.covey("backup", "get", "--at", moment, "--key", "data/key", "-i", "key.txt").output
+    # The later changes have no influence on that time.
+    assert "could not confirm" not in read_now()
+
+    # Of two clocks that differ, neither is outvoted. Each host that may take the backups has a clock that is not behind.
+    cluster.n3.kill()
+    cluster.n2.start(variables={"LD_PRELOAD": str(clock_library(cluster.directory, 6))})
+    until(lambda: any("do not confirm" in log.read_text() for log in cluster.directory.rglob("backup.log")), "no worker reports that")
+    until(lambda: operator.ctl("put", "data/key", "later", code=(0, 1)).code == 0, "the members do not serve")
+    cluster.back_up()
+    until(lambda: "could not confirm" in operator.covey(
+        "backup", "get", "--at", text(now() - datetime.timedelta(seconds=3)), "--key", "data/key", "-i", "key.txt", code=(0, 1)).output,
+        "the restore does not warn")
+
+
+@pytest.mark.qualify("backups")
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_users_from_before_the_clock_was_corrected_are_not_restored(env, directory, is_idle):
     cluster = BackedUpCluster(env, directory, voters=1)

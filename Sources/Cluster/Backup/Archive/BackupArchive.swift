@@ -16,6 +16,8 @@ package final class BackupArchive {
         package var changes: Int64 = 0
         /// Nothing was recorded at the requested time, so the data is that of the earlier `point`.
         package var isEarlier = false
+        /// The requested time was compared with timestamps from a clock that the other members had not confirmed.
+        package var isClockUnconfirmed = false
     }
 
     /// How often a reader starts again because the target has changed under it.
@@ -243,12 +245,14 @@ package final class BackupArchive {
         let wanted: BackupTimestamp? = if case .moment(let moment) = chain.restorePoint { moment } else { nil }
         // The last time up to the wanted one at which the cluster was observed.
         var observed = chain.base.taken
+        var isClockUnconfirmed = chain.base.isClockUnconfirmed
         // Another host may have been recording while this run was interrupted.
         func resumes(_ run: ChangeRun) -> Bool { wanted.map { observed < $0 } == true && run.files[0].first <= changes.revision + 1 }
         let end = try stream.read(chain, resumes: resumes) { segment throws(ArchiveError) in
             // One more segment is read, because the state of a revision may be recorded after later revisions.
             let isLast = changes.isComplete && segment.header.sequence > 0 || wanted.map { observed >= $0 } == true
             try changes.add(segment, with: identities)
+            isClockUnconfirmed = isClockUnconfirmed || segment.header.isClockUnconfirmed
             if let wanted, segment.header.since <= wanted { observed = max(observed, min(segment.header.complete, wanted)) }
             return !isLast
         }
@@ -262,6 +266,7 @@ package final class BackupArchive {
             isReached = end.point.covers(chain.promised)
         case .moment(let moment):
             (restored.point.moment, restored.isEarlier) = (max(observed, changes.moment), observed < moment)
+            restored.isClockUnconfirmed = isClockUnconfirmed
             isReached = observed >= moment || end.damage.isEmpty && end.point.moment > moment
         }
         guard isReached, end.point.index >= chain.requiredIndex, restored.point.moment >= chain.requiredMoment else {

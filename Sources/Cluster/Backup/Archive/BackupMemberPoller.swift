@@ -34,12 +34,15 @@ final class BackupMemberPoller: Sendable {
     private let clocks: @Sendable ([String]) async -> ClockComparison.Offsets
     /// The hosts that were outvoted. That holds while too few hosts respond for another vote.
     private let wrongClocks = Mutex<Set<String>>([])
+    private let isClockConfirmed = Mutex(true)
+    private let log: @Sendable (String) -> Void
     private let currentClock = Mutex(ClusterRevisionClock())
     /// Members are polled one after another under load, so small differences are normal.
     private static let lagMax: UInt64 = 20_000
 
-    init(_ client: Client, _ settings: BackupRunner.Settings, _ timeline: BackupTimeline) {
+    init(_ client: Client, _ settings: BackupRunner.Settings, _ timeline: BackupTimeline, log: @escaping @Sendable (String) -> Void) {
         self.client = client
+        self.log = log
         host = settings.host
         directory = settings.directory
         clocks = settings.clocks
@@ -101,16 +104,28 @@ final class BackupMemberPoller: Sendable {
         return comparison
     }
 
-    /// Called after timestamps were taken, and before they are uploaded. The connections may have broken during a pause, so it tries
-    /// again, but it does not hold up the backups of a cluster that has lost its members.
-    func checkClock() async {
+    /// Called after timestamps were taken, and before they are uploaded. Returns false if the other members neither confirm this host's
+    /// clock nor outvote it. The data is uploaded nevertheless, because a cluster that has lost its members needs it most.
+    func confirmClock() async -> Bool {
+        // A sole voter has no other clock to differ from.
+        let isConclusive = current.voters.count == 1 ? true : await hasConclusiveComparison()
+        if !isConclusive, isClockConfirmed.withLock({ $0 }) {
+            log("the other members do not confirm this host's clock; a restore to a time in this period will warn of that")
+        }
+        isClockConfirmed.withLock { $0 = isConclusive }
+        return isConclusive
+    }
+
+    /// The connections may have broken during a pause, so it tries again.
+    private func hasConclusiveComparison() async -> Bool {
         for _ in 0..<3 {
             let peers = current.peers
-            if peers.isEmpty { return }
-            if await compareClocks(with: peers).isConclusive { return }
+            if peers.isEmpty { return false }
+            if await compareClocks(with: peers).isConclusive { return true }
             // Cancellation only shortens the pause.
             try? await Task.sleep(for: .milliseconds(500))
         }
+        return false
     }
 
     /// Reads only the state of the local member, which is cheap enough to do often.

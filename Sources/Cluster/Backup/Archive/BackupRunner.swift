@@ -109,7 +109,7 @@ package final class BackupRunner: Sendable {
         self.client = client
         self.timeline = timeline
         self.log = log
-        poller = BackupMemberPoller(client, settings, timeline)
+        poller = BackupMemberPoller(client, settings, timeline, log: log)
         rollbackDetector = RollbackDetector(client, settings, timeline)
         let ownKey = AgeIdentity.generate()
         fullBackup = FullBackup(
@@ -263,7 +263,7 @@ package final class BackupRunner: Sendable {
                     var recorderSettings = ChangeRecorder.Settings(
                         .init(timeline, host: settings.host, coveyVersion: settings.coveyVersion), recipients: fullBackup.allRecipients,
                         settings.credentials, everySeconds: settings.backup.changesSeconds, endpoint: poller.current.own)
-                    recorderSettings.checkClock = { [poller] in await poller.checkClock() }
+                    recorderSettings.confirmClock = { [poller] in await poller.confirmClock() }
                     let recorder = ChangeRecorder(client, place.changes, recorderSettings, poller.clock, after: end.point)
                     if Task.isCancelled { return }
                     place.recorder.withLock { $0 = recorder }
@@ -540,7 +540,7 @@ package final class BackupRunner: Sendable {
         staged.facts.hashRevision = verifier.revision == staged.facts.revision ? nil : verifier.revision
         // Record the compaction revision too, because the hash depends on it.
         staged.facts.compactRevision = verifier.compactRevision
-        await poller.checkClock()
+        staged.isClockUnconfirmed = await !poller.confirmClock()
         if poller.clock.isSpoiled { throw ArchiveError.failed("the clock of \(settings.host) was wrong during the backup") }
         return (staged, verifier)
     }

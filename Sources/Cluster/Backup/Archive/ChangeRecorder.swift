@@ -20,8 +20,8 @@ package final class ChangeRecorder: Sendable {
         package var everySeconds: Int64
         /// The only member to read from; nil for any.
         package var endpoint: String?
-        /// Spoils the clock if it is wrong now.
-        var checkClock: @Sendable () async -> Void = {}
+        /// Spoils the clock if it is wrong now. Returns false if that cannot be decided.
+        var confirmClock: @Sendable () async -> Bool = { true }
 
         package init(
             _ buffer: ChangeBuffer.Origin, recipients: [AgeRecipient], _ credentials: BackupCredentials, everySeconds: Int64,
@@ -214,10 +214,11 @@ package final class ChangeRecorder: Sendable {
                     await sleep(Self.pause)
                     continue
                 }
-                await settings.checkClock()
+                var marked = next
+                marked.header.isClockUnconfirmed = await !settings.confirmClock()
                 // The runner then starts again from what the target has.
                 if clock.isSpoiled { return }
-                let segment = try await send(next)
+                let segment = try await send(marked)
                 buffer.withLock { $0.remove(next.header) }
                 (lastUpload, unconfirmed) = (Clock.monotonic(), next.content == nil ? nil : segment)
                 status.withLock { status in

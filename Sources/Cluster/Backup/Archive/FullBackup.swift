@@ -47,6 +47,7 @@ package struct FullBackup: Sendable {
         var manifest = BackupManifest(
             name, staged.facts, stored: stored, snapshot: staged.file, recipients: recipients.map(\.description), host: host)
         manifest.taken = staged.taken
+        manifest.isClockUnconfirmed = staged.isClockUnconfirmed
         manifest.hasCAKeys = operatorFiles.contains { $0.name == OperatorBundleFile.encryptedCAs }
         if !operatorFiles.isEmpty {
             manifest.operatorBundle = try send(name.operatorBundle(isEncrypted: isEncrypted), target) { writer throws(ArchiveError) in

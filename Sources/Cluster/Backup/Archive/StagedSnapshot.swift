@@ -17,6 +17,7 @@ package struct StagedSnapshot: Sendable {
     package var facts: SnapshotSummary
     /// The time of the copy. It contains every change made before this time.
     package var taken: BackupTimestamp
+    var isClockUnconfirmed = false
 
     package init(path: String, file: BackupManifest.StoredFile, facts: SnapshotSummary, taken: BackupTimestamp) {
         self.path = path

@@ -47,6 +47,8 @@ package struct BackupManifest: Equatable, Sendable {
     package var name: BackupName
     /// The time of the copy, which the name has only to the second.
     package var taken: BackupTimestamp
+    /// The other members could not confirm the clock that `taken` is from.
+    package var isClockUnconfirmed = false
     /// The cluster's UID; empty in a backup of release 0.1.
     package var uid = ""
     /// Nil if the timeline began with an empty cluster or a snapshot file.
@@ -158,6 +160,7 @@ extension BackupManifest {
             .init("host", .string(host)), .init("serverVersion", .string(serverVersion)), .init("coveyVersion", .string(coveyVersion)),
             .init("inventoryDigest", .string(inventoryDigest)), .init("inventoryGeneration", .number(inventoryGeneration)),
             .init("hasCAKeys", .bool(hasCAKeys)), .init("streamsAccessControl", .bool(streamsAccessControl)),
+            .init("isClockUnconfirmed", .bool(isClockUnconfirmed)),
         ]
         return .object(members)
     }
@@ -197,6 +200,7 @@ extension BackupManifest {
             branch = Branch(parent: parent, revision: try number("branchRevision"))
         }
         (hasCAKeys, streamsAccessControl) = (json["hasCAKeys"]?.bool == true, json["streamsAccessControl"]?.bool == true)
+        isClockUnconfirmed = json["isClockUnconfirmed"]?.bool == true
         operatorBundle = StoredFile(json["operatorBundle"])
         serverVersion = json["serverVersion"]?.string ?? ""
         coveyVersion = json["coveyVersion"]?.string ?? ""

@@ -20,6 +20,8 @@ package struct ChangeSegmentHeader: Equatable, Sendable {
     /// Every Raft entry up to this index has been recorded; 0 if that is unknown.
     package var index: UInt64 = 0
     package var term: UInt64 = 0
+    /// The other members could not confirm the clock that the timestamps are from.
+    package var isClockUnconfirmed = false
     package var isEncrypted = false
     /// Nil for a heartbeat.
     package var content: BackupManifest.StoredFile?
@@ -44,7 +46,7 @@ package struct ChangeSegmentHeader: Equatable, Sendable {
             .init("clusterID", .string(ClusterIDText.text(timeline.id))), .init("run", .string(run)), .init("sequence", .number(sequence)),
             .init("first", .number(first)), .init("last", .number(last)), .init("since", .string("\(since)")),
             .init("complete", .string("\(complete)")), .init("index", .number(index)), .init("term", .number(term)),
-            .init("isEncrypted", .bool(isEncrypted)),
+            .init("isEncrypted", .bool(isEncrypted)), .init("isClockUnconfirmed", .bool(isClockUnconfirmed)),
             .init("content", content?.json ?? .null),
         ])
     }
@@ -63,6 +65,7 @@ package struct ChangeSegmentHeader: Equatable, Sendable {
             complete: complete)
         (index, term) = (json["index"]?.uint64 ?? 0, json["term"]?.uint64 ?? 0)
         (isEncrypted, content) = (json["isEncrypted"]?.bool == true, BackupManifest.StoredFile(json["content"]))
+        isClockUnconfirmed = json["isClockUnconfirmed"]?.bool == true
         guard content?.bytes ?? 0 <= Self.contentBytesMax else { return nil }
     }
 }

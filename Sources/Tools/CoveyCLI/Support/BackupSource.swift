@@ -293,6 +293,11 @@ struct BackupSource: Sendable {
             TerminalOutput.error(
                 "! no host was recording changes at the requested time, so the data is that of \(result.value.point.moment)\n")
         }
+        if result.value.isClockUnconfirmed {
+            Self.warn(
+                "the other members could not confirm the backup host's clock around the requested time. If it was wrong, revision "
+                    + "\(result.value.point.revision) is from another time: check the data, or use --revision")
+        }
         return result
     }
 
