@@ -249,6 +249,7 @@ private struct RestoreBackupCommand {
         var counts: [KeyRestore.Outcome: Int] = [:]
         let pairs = try await pairsExceptPatronis(keys, selection: key, client)
         let skipped = command.flag("keep-leases") ? 0 : pairs.count(where: \.hadLease)
+        var written: Int { (counts[.restored] ?? 0) + (counts[.replaced] ?? 0) }
         for pair in pairs where skipped == 0 || !pair.hadLease {
             try session.runtime.checkInterruption(before: String(decoding: pair.key, as: UTF8.self))
             do throws(ClientError) {
@@ -257,9 +258,11 @@ private struct RestoreBackupCommand {
                 if outcome == .newer {
                     TerminalOutput.data("modified since the backup, skipped: \(String(decoding: pair.key, as: UTF8.self))\n")
                 }
-            } catch { throw OperationError(text: "\(String(decoding: pair.key, as: UTF8.self)): \(error)") }
+            } catch {
+                let progress = "\n\(written) of \(keys.pairs.count) keys were restored before this one. Repeat the command for the others"
+                throw OperationError(text: "\(String(decoding: pair.key, as: UTF8.self)): \(error)" + (isDryRun ? "" : progress))
+            }
         }
-        let written = (counts[.restored] ?? 0) + (counts[.replaced] ?? 0)
         if TerminalOutput.isJSONMode.isSet {
             TerminalOutput.json([
                 "isDryRun": .bool(isDryRun), "keys": .number(keys.pairs.count), "restored": .number(written),
