@@ -130,6 +130,10 @@ extension Inventory {
                 let example = application.kind == .patroni ? "/service/SCOPE/, with Patroni's namespace and scope" : "/\(application.name)/"
                 report(path, "lists no keys that it may write", "add write: [PREFIX], such as \(example)")
             }
+            for (key, prefixes) in [("read", application.readPrefixes), ("write", application.writePrefixes)] {
+                guard let pattern = prefixes.first(where: { $0 != "*" && $0.hasSuffix("*") }) else { continue }
+                report("\(path).\(key)", "\(pattern) would match only keys with that asterisk", "write the prefix \(pattern.dropLast())")
+            }
             if !application.connectors.isEmpty, clientCA.isNone || clientCA.externalDirectory != nil {
                 let advice = "configure the application by hand, or see the end of docs/how-to/applications.md"
                 report(path + ".connectors", "Covey has no client CA that could certify them", advice)

@@ -47,12 +47,25 @@ package struct InventoryDocument: Sendable, Equatable {
         }
         let result = Inventory.read(root.map { ParsedInventoryNode($0) })
         guard let inventory = result.inventory else { throw Failure(lines: result.problems.map { $0.line(file: name) }) }
-        let document = Self(text: text, inventory: inventory, warnings: result.warnings)
+        let ignored = Self.secondDocument(in: bytes, after: root?.line ?? 1)
+        let document = Self(text: text, inventory: inventory, warnings: result.warnings + ignored)
         Self.cache.withLock { cache in
             if cache.keys.reduce(0, { $0 + $1.count }) >= Self.cacheBytesMax { cache.removeAll(keepingCapacity: true) }
             cache[bytes] = document
         }
         self = document
+    }
+
+    /// This is no error, because the record of an earlier release may have such a file.
+    private static func secondDocument(in bytes: [UInt8], after firstLine: Int) -> [InventoryProblem] {
+        let lines = bytes.split(separator: 0x0a, omittingEmptySubsequences: false).map { String(decoding: $0, as: UTF8.self) }
+        let rest = lines.enumerated().dropFirst(firstLine).drop { !$0.element.hasPrefix("---") }
+        let content = rest.first { line in
+            line.element.first { !$0.isWhitespace && $0 != "-" && $0 != "." }.map { $0 != "#" } ?? false
+        }
+        guard let content else { return [] }
+        let place = SourcePosition(line: content.offset + 1, column: 1)
+        return [InventoryProblem(.warning, at: place, "", "this second YAML document is ignored", remedy: "use one file for each cluster")]
     }
 
     private init(text: String, inventory: Inventory, warnings: [InventoryProblem]) {

@@ -173,7 +173,14 @@ import Testing
         Case(
             "metadata: {name: versions}\nspec: {hosts: {kv1: 10.0.0.1}}",
             "c.yaml:1:18: error: metadata.name: versions is reserved for a directory next to the clusters' data; choose another name"),
+        Case(
+            threeHosts("applications: {app: {write: [/app/*], read: ['*']}}"),
+            "c.yaml:7:31: error: spec.applications.app.write: /app/* would match only keys with that asterisk; write the prefix /app/"),
         // Warnings: the inventory is still valid.
+        Case(
+            "---\n" + threeHosts + "---\n# next\n" + threeHosts,
+            "c.yaml:10:1: warning: this second YAML document is ignored; use one file for each cluster"),
+        Case("# first\n---\n" + threeHosts + "---\n# end\n...\n"),
         Case(
             threeHosts("server: {artifact: {signer: release}}"),
             "c.yaml:7:31: warning: spec.server.artifact.signer: has no effect without file: hosts run their installed package; "
