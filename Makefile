@@ -11,6 +11,8 @@ SHELL := /bin/bash
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 BUILD_PACKAGES := libnghttp2-dev liblmdb-dev libssl-dev libsystemd-dev libyaml-dev libcrypt-dev libzstd-dev zlib1g-dev libcurl4-openssl-dev \
 	pkg-config binutils
+# The toolchain's archive brings neither its own libraries nor the C and C++ runtimes' headers.
+TOOLCHAIN_PACKAGES := g++ git libncurses6 libsqlite3-0 libxml2-dev
 TEST_PACKAGES := protobuf-compiler etcd-server etcd-client nghttp2-client curl python3-venv python3-markdown openssl iproute2 dpkg-dev
 # For `make test` and `make qualify` only: the lab of systemd hosts, and the tools that drills and third-party clients use.
 LAB_PACKAGES := systemd-container mmdebstrap squashfs-tools e2fsprogs mount util-linux nftables strace lintian openssh-client \
@@ -53,7 +55,7 @@ fi
 endef
 
 .deps/libraries: Makefile
-	$(call install_missing,$(BUILD_PACKAGES))
+	$(call install_missing,$(TOOLCHAIN_PACKAGES) $(BUILD_PACKAGES))
 	@mkdir -p .deps && touch $@
 
 # Unpacked instead of installed, because the package would start a service. Newer distributions have promtool in its own package.
