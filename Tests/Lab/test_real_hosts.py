@@ -154,6 +154,16 @@ def test_directories_that_were_made_with_umask_077(site):
     site.expect_intact()
 
 
+def test_an_existing_account_with_a_shared_primary_group(site):
+    host = site.hosts[0]
+    sh(host, "useradd --gid users covey; useradd --gid users neighbor")
+    site.describe()
+    site.create()
+    assert "server.key" in sh(host, "runuser -u covey -g covey -- find -L /etc/covey -name '*.key' -readable || true")
+    assert sh(host, "find -L /etc/covey /var/lib/covey* -group users -perm /g+rwx") == ""
+    site.expect_intact()
+
+
 def test_a_target_that_belongs_to_the_user_id_of_another_host(site):
     for host in site.hosts:
         sh(host, "install -d -o 2379 -m 0700 /srv/backup")

@@ -79,7 +79,7 @@ enum HostInstallation {
     /// Also for a host that has the package.
     static func restoreMissingParts() throws {
         try InstalledUnits.restoreMissing()
-        if SystemAccount.ids("covey") == nil { try run("systemd-sysusers", "covey.conf") }
+        if SystemAccount.server == nil { try run("systemd-sysusers", "covey.conf") }
     }
 
     /// The binary and the units stay while another cluster needs them.

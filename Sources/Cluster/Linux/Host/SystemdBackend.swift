@@ -2,6 +2,7 @@
 
 import AgentProtocol
 import Crypto
+import Glibc
 import IO
 import Inventory
 import Linux
@@ -72,7 +73,7 @@ package final class SystemdBackend: ServiceBackend {
     }
 
     package func missingParts() throws(SystemError) -> [String] {
-        try InstalledUnits.missing().map(\.path) + (SystemAccount.ids("covey") == nil ? ["the user covey"] : [])
+        try InstalledUnits.missing().map(\.path) + (SystemAccount.server == nil ? ["the user covey"] : [])
     }
 
     package func mounts() throws(SystemError) -> MountTable? { try MountTable(reading: MountTable.ofHost) }
@@ -258,4 +259,12 @@ package final class SystemdBackend: ServiceBackend {
     }
 
     package func tick() {}
+}
+
+extension SystemAccount {
+    /// The user and the group that the units name. An account that existed before may have a primary group that others share.
+    package static var server: (user: UInt32, group: UInt32)? {
+        guard let user = ids("covey")?.user, let group = unsafe getgrnam("covey") else { return nil }
+        return (user, unsafe group.pointee.gr_gid)
+    }
 }
