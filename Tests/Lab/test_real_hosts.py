@@ -164,6 +164,15 @@ def test_an_existing_account_with_a_shared_primary_group(site):
     site.expect_intact()
 
 
+def test_an_account_that_appears_late_or_changes(site):
+    site.describe()
+    site.create()
+    host = site.hosts[0]
+    sh(host, f"cp /etc/passwd /root/passwd; sed -i /^covey:/d /etc/passwd; systemctl restart {AGENT}; cp /root/passwd /etc/passwd")
+    site.run("covey certs renew kv1 && covey restart kv1")
+    site.expect_intact()
+
+
 def test_a_target_that_belongs_to_the_user_id_of_another_host(site):
     for host in site.hosts:
         sh(host, "install -d -o 2379 -m 0700 /srv/backup")

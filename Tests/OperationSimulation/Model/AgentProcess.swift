@@ -38,7 +38,7 @@ final class AgentProcess: @unchecked Sendable {
         guard let enrolled = try HostRecord(in: paths.agent, on: disk) else { throw AgentError(.failed, "this host is not enrolled") }
         let environment = HostEnvironment(
             disk: disk, runtime: self, network: self, programs: SimulatedPrograms(agent: self), events: self,
-            packagedBinary: SimulatedHost.packagedBinary, serverAccount: SimulatedServer.account
+            packagedBinary: SimulatedHost.packagedBinary, serverAccount: ServerAccount { SimulatedServer.account }
         ) { [self] _ in world.externalIssuer }
         var settings = HostAgent.Settings()
         (settings.inventoryPath, settings.soak) = (paths.followedInventory, .seconds(1))

@@ -53,7 +53,7 @@ import Testing
         #expect(seen.data?.state == .present && !seen.needsRestart)
         #expect(seen.differences.filter { $0.kind == .file && !$0.what.contains("client") } == [])
         // Its data belongs to the user its unit names, and not to the one our server runs as.
-        host.machine.serverOwner = (4711, 4711)
+        host.machine.serverAccount = ServerAccount { (4711, 4711) }
         #expect(try host.observe().differences.filter { $0.what.contains("is not owned by the server's user") } == [])
     }
 

@@ -131,7 +131,7 @@ import Testing
     @Test(.enabled(if: geteuid() == 0, "needs root"))
     func `wrong file permissions and ownership are detected and repaired`() throws {
         let data = directory + "/var/lib/covey/main/member"
-        host.machine.serverOwner = (4711, 4711)
+        host.machine.serverAccount = ServerAccount { (4711, 4711) }
         try render()
         #expect(try files() == [])
         // Data restored by root with `cp -r`, and permissions restricted with `chmod -R`.

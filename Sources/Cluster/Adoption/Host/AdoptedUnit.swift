@@ -66,7 +66,7 @@ package struct AdoptedUnit {
     /// Nil unless the member is adopted. A unit may start etcd as another user than its own, so existing data decides.
     var dataOwner: (user: UInt32, group: UInt32)? {
         get throws(AgentError) {
-            guard try name != nil, machine.serverOwner != nil else { return nil }
+            guard try name != nil, machine.serverAccount != nil else { return nil }
             if let status = try machine.perform({ try machine.disk.statusIfExists(dataDirectories[0] + "/member") }) {
                 return (status.user, status.group)
             }
@@ -76,7 +76,7 @@ package struct AdoptedUnit {
 
     /// The member is down, and its data is about to be changed by the server's user. Whose it was is written down first.
     package func takeDataOwnership() throws(AgentError) {
-        guard try name != nil, let owner = machine.serverOwner else { return }
+        guard try name != nil, let owner = try machine.serverAccount?.require() else { return }
         if try !machine.exists(ownerRecord) {
             let status = try machine.perform { try machine.disk.status(dataDirectories[0]) }
             try machine.perform { () throws(SystemError) in

@@ -64,7 +64,7 @@ package struct CertificateGenerations {
     }
 
     private func restrict(_ path: String, mode: UInt32) throws(AgentError) {
-        guard let owner = machine.serverOwner else { return }
+        guard let owner = try machine.serverAccount?.require() else { return }
         try machine.perform {
             try machine.disk.setOwner(path, user: geteuid(), group: owner.group)
             try machine.disk.setMode(path, mode)

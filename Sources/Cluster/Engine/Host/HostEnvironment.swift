@@ -3,6 +3,7 @@
 
 import IO
 import Linux
+import Rules
 
 package struct HostEnvironment: Sendable {
     package var disk: any Disk
@@ -14,12 +15,12 @@ package struct HostEnvironment: Sendable {
     package var openIssuer: @Sendable (_ settingsFile: String) throws -> any ExternalIssuer
     /// The binary that the host's package has installed.
     package var packagedBinary: String
-    /// The user and group of the server's unit; nil if everything runs as one user.
-    package var serverAccount: (user: UInt32, group: UInt32)?
+    /// Nil if everything runs as one user.
+    package var serverAccount: ServerAccount?
 
     package init(
         disk: any Disk, runtime: any HostRuntime, network: any HostNetwork, programs: any ProgramRunner, events: any EventLog,
-        packagedBinary: String, serverAccount: (user: UInt32, group: UInt32)?,
+        packagedBinary: String, serverAccount: ServerAccount?,
         openIssuer: @escaping @Sendable (String) throws -> any ExternalIssuer
     ) {
         self.disk = disk
@@ -30,6 +31,20 @@ package struct HostEnvironment: Sendable {
         self.packagedBinary = packagedBinary
         self.serverAccount = serverAccount
         self.openIssuer = openIssuer
+    }
+}
+
+/// The user and group of the server's unit. They are looked up for each use, because they can appear late or change.
+package struct ServerAccount: Sendable {
+    /// Returns nil while the account cannot be found.
+    let find: @Sendable () -> (user: UInt32, group: UInt32)?
+
+    package init(find: @escaping @Sendable () -> (user: UInt32, group: UInt32)?) { self.find = find }
+
+    /// For changes: the server could not read a file that is written while the account is missing.
+    func require() throws(AgentError) -> (user: UInt32, group: UInt32) {
+        guard let ids = find() else { throw AgentError(.failed, "the user or the group covey cannot be found on this host") }
+        return ids
     }
 }
 

@@ -17,8 +17,8 @@ package final class Machine {
     package let environment: HostEnvironment
     package let fileErrors: FileErrorLog
     package let parsedFiles: ParsedFileCache
-    /// The server's user and group; nil if everything runs as one user.
-    package var serverOwner: (user: UInt32, group: UInt32)?
+    /// Nil if everything runs as one user.
+    package var serverAccount: ServerAccount?
     package var packagedBinary: String
     private var cachedPackageDigest = CachedFileDigest()
     private var cachedReleaseDigest = CachedFileDigest()
@@ -36,7 +36,7 @@ package final class Machine {
         self.environment = environment
         fileErrors = FileErrorLog(environment.runtime, environment.events)
         parsedFiles = ParsedFileCache(environment.disk)
-        serverOwner = environment.serverAccount
+        serverAccount = environment.serverAccount
         packagedBinary = environment.packagedBinary
     }
 
@@ -122,8 +122,11 @@ package final class Machine {
         try perform { try disk.makeDirectories(paths.configuration, mode: 0o755) }
     }
 
+    /// The server's user and group, for checks. It is also nil while the account is missing, which `InstallationCheck` reports.
+    package var serverOwner: (user: UInt32, group: UInt32)? { serverAccount?.find() }
+
     package func chownToServer(_ path: String, runningAs account: (user: UInt32, group: UInt32)? = nil) throws(AgentError) {
-        guard let owner = account ?? serverOwner else { return }
+        guard let owner = try perform({ try account ?? serverAccount?.require() }) else { return }
         try perform { try disk.setOwner(path, user: owner.user, group: owner.group) }
     }
 
@@ -139,7 +142,7 @@ package final class Machine {
 
     /// etcd's packages close the directory above the data. Search permission does not reveal its entries.
     func makeParentTraversable(of path: String) throws(AgentError) {
-        guard serverOwner != nil else { return }
+        guard serverAccount != nil else { return }
         try perform {
             let parent = FileSystem.parent(of: path)
             let mode = try disk.status(parent).mode

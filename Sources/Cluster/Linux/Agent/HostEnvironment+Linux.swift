@@ -11,7 +11,7 @@ extension HostEnvironment {
             disk: LinuxDisk(), runtime: SystemRuntime(InterruptHandler()), network: LinuxNetwork(),
             programs: usesSystemd ? BinarySandbox.unit : .child, events: JournalEventLog(),
             packagedBinary: MemberProcess.installedBinary() ?? "",
-            serverAccount: geteuid() == 0 && usesSystemd ? SystemAccount.server : nil
+            serverAccount: geteuid() == 0 && usesSystemd ? ServerAccount { SystemAccount.server } : nil
         ) { try IssuerSettings.issuer($0) }
     }
 }

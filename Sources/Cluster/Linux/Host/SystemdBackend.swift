@@ -2,7 +2,6 @@
 
 import AgentProtocol
 import Crypto
-import Glibc
 import IO
 import Inventory
 import Linux
@@ -259,12 +258,4 @@ package final class SystemdBackend: ServiceBackend {
     }
 
     package func tick() {}
-}
-
-extension SystemAccount {
-    /// The user and the group that the units name. An account that existed before may have a primary group that others share.
-    package static var server: (user: UInt32, group: UInt32)? {
-        guard let user = ids("covey")?.user, let group = unsafe getgrnam("covey") else { return nil }
-        return (user, unsafe group.pointee.gr_gid)
-    }
 }
