@@ -5,11 +5,11 @@ import time
 
 import pytest
 
-from drills.backups import enable_backups
+from drills.backups import backup_host, disable_backups, enable_backups
 from drills.suites import ETCD34, FLEET, runs_on, under_load
 from drills.targets import DIRECTORY
 from harness.checks import expect
-from systemdlab.processes import until
+from systemdlab.processes import run, until
 
 pytestmark = [runs_on(FLEET, ETCD34), under_load, pytest.mark.qualify("drills-recovery")]
 
@@ -58,6 +58,23 @@ def test_a_mistake_is_undone_from_a_backup(testbed):
         fleet.write_inventory()
         fleet.operate("apply", "--yes")
     print(f"verified {took:.1f} s after backups were enabled, {len(listed)} backups")
+
+
+def test_an_operator_on_a_host_sees_the_directories_of_the_other_hosts(testbed):
+    fleet = testbed.cluster
+    former = enable_backups(fleet)
+    fleet.operate("member", "move-leader", "--to", former.name)
+    until(lambda: (backup_host(fleet) or [former])[0] is not former, 30, "no other host takes the backups")
+    fleet.client(former).put(b"important", b"only on another host")
+    fleet.operate("backup", "now")
+
+    archive = fleet.directory.parent / "operator.tar"
+    run(["tar", "-cf", archive, "-C", fleet.directory, fleet.inventory.name, ".covey"])
+    former.put(archive, "/root/operator.tar")
+    command = "covey backup get latest --key important -i /run/backup.key"
+    output = former.run(["sh", "-ec", f"cd $(mktemp -d); tar -xf /root/operator.tar; {command}; rm -r $PWD /root/operator.tar"]).stdout
+    expect("only on another host" in output, f"the host's own, older backup was read:\n{output}")
+    disable_backups(fleet)
 
 
 def revision(client):

@@ -27,6 +27,9 @@ package final class BackupRunner: Sendable {
     static let copies = "snapshot-"
     static let replayDirectory = "/again"
 
+    /// Where a host keeps those files.
+    package static func directory(of cluster: String) -> String { "/var/lib/covey-backup/" + cluster }
+
     private let settings: Settings
     private let client: Client
     private let fullBackup: FullBackup

@@ -90,7 +90,7 @@ package struct ClusterPaths: Sendable, Equatable {
     var startedReleaseFile: String { records + "/started-slot" }
 
     /// The backup worker's directory.
-    package var backups: String { agent.root + "/var/lib/covey-backup/" + cluster }
+    package var backups: String { agent.root + BackupRunner.directory(of: cluster) }
     /// For members that run as child processes. Under systemd the unit creates this directory.
     var ackWatermarkDirectory: String { agent.root + "/var/lib/covey-watermarks/" + cluster }
 

@@ -157,7 +157,10 @@ struct BackupSource: Sendable {
             acceptsUnsigned: trust.acceptsUnsigned, isListed: trust.isListed)
     }
 
-    /// Lists all targets. A directory that has no backups on this machine is looked for on each host.
+    /// Whether this machine is, or was, one of the hosts that take backups.
+    private var isOnHost: Bool { inventoryName.map { FileSystem.mayExist(BackupRunner.directory(of: $0)) } ?? false }
+
+    /// Lists all targets. A directory is looked for on each host, unless this machine has it and cannot be the one that wrote it.
     func catalog() throws -> BackupCatalog {
         let catalog = BackupCatalog()
         catalog.knownTimeline = currentTimeline
@@ -176,16 +179,21 @@ struct BackupSource: Sendable {
                     hangs = true
                 }
             }
-            if case .directory(let path) = settings.location, let agents, let cluster,
-                hangs || !FileSystem.isAccessible("\(path)/\(cluster)")
-            {
-                let copies = agents.hosts.map { ($0, HostDirectoryTarget(settings, on: $0, agents)) }
-                for (host, copy) in copies { add("\(settings.name)@\(host)") { copy } }
-                if copies.allSatisfy(\.1.isMissing) {
-                    catalog.failures.append("\(settings.name): no host has the directory \(path); mount it, or apply the inventory")
+            guard case .directory(let path) = settings.location, let cluster, let agents else {
+                if case .directory = settings.location, isOnHost, Self.explicitTarget(values) == nil {
+                    Self.warn("unless \(settings.name) is a share, other hosts may have newer backups; only an operator can read those")
                 }
-            } else {
                 add(settings.name) { try BackupTargetFactory.open(settings) }
+                continue
+            }
+            let isHere = !hangs && FileSystem.isAccessible("\(path)/\(cluster)")
+            let copies = isHere && !isOnHost ? [] : agents.hosts.map { ($0, HostDirectoryTarget(settings, on: $0, agents)) }
+            for (host, copy) in copies { add("\(settings.name)@\(host)") { copy } }
+            if isHere {
+                add(settings.name) { try BackupTargetFactory.open(settings) }
+                catalog.removeCopies(of: settings.name)
+            } else if copies.allSatisfy(\.1.isMissing) {
+                catalog.failures.append("\(settings.name): no host has the directory \(path); mount it, or apply the inventory")
             }
         }
         for source in catalog.sources {
@@ -359,4 +367,12 @@ extension CommonOptions {
         Option("accept-unverified", .bool, "Accept a backup that no test restore has verified, or whose later revocations cannot be read."),
         backupTimeline,
     ]
+}
+
+extension BackupCatalog {
+    /// Leaves out the hosts' views of a directory that have no file beyond this machine's view, as those of a share.
+    fileprivate func removeCopies(of name: String) {
+        guard let own = sources.first(where: { $0.name == name })?.listing.sizes else { return }
+        sources.removeAll { $0.name.hasPrefix(name + "@") && $0.listing.sizes.keys.allSatisfy { own[$0] != nil } }
+    }
 }
