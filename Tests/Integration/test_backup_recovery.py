@@ -400,6 +400,37 @@ def test_users_from_before_the_clock_was_corrected_are_not_restored(env, directo
 
 
 @pytest.mark.qualify("backups")
+@pytest.mark.parametrize("machine", ["operator", "host"])
+def test_a_wrong_clock_during_a_restore_does_not_reorder_the_timelines(env, directory, machine):
+    cluster = BackedUpCluster(env, directory, voters=1)
+    operator, ahead = cluster.operator, {"LD_PRELOAD": str(clock_library(cluster.directory, 240))}
+    first = json.loads(operator.covey("backup", "ls", "-o", "json").stdout)["timelines"][0]["id"]
+
+    def restore_and_write(value):
+        operator.covey("restore", "--timeline", first, "-i", "key.txt", "--yes")
+        operator.ctl("put", "data/guess", value)
+        cluster.back_up()
+
+    if machine == "operator":
+        operator.variables.update(ahead)
+    else:
+        cluster.n1.start(variables=ahead)
+    restore_and_write("abandoned")
+    operator.variables.pop("LD_PRELOAD", None)
+    cluster.n1.start()
+    restore_and_write("current")
+    timeline = "%016x" % json.loads(operator.ctl("get", "data/guess", "-w", "json").stdout)["header"]["cluster_id"]
+    assert json.loads(operator.covey("backup", "ls", "-o", "json").stdout)["timelines"][-1]["id"] == timeline
+
+    cluster.wait_until_uploaded()
+    moment = text(now())
+    cluster.wait_until_uploaded()
+    # Files with future times look like those of a running copy, so the command may ask. It must not choose the wrong timeline.
+    result = operator.covey("backup", "get", "--at", moment, "--key", "data/guess", "-i", "key.txt", code=0 if machine == "operator" else (0, 1))
+    assert "current" in result.stdout if result.code == 0 else "--timeline" in result.output
+
+
+@pytest.mark.qualify("backups")
 def test_a_backup_that_was_due_during_an_outage_follows_it(env, directory):
     cluster = BackedUpCluster(env, directory, schedule=(now() + datetime.timedelta(seconds=90)).strftime("%H:%M:%S"))
     report = cluster.backup_host().root / "var/lib/covey-backup/main/report.json"

@@ -227,6 +227,20 @@ private let child: BackupManifest = {
         #expect(!verdict(both, newestOnly).backups.contains(corrected.name))
     }
 
+    @Test func `a backup with a future time neither stops the window nor makes the next timeline look like a copy`() {
+        let future = manifest(10, "2026-12-28T10:00:00Z")
+        let later = [manifest(20, "2026-12-18T11:00:00Z"), manifest(30, "2026-12-18T14:00:00Z")]
+        let (expired, kept) = (segment(11...19, "2026-12-18T10:59:00Z"), segment(20...30, "2026-12-18T14:00:00Z", run: "0b"))
+        let before = listing([future] + later, [expired, kept])
+        let windowOnly = RetentionPolicy(hourly: 0, daily: 0, monthly: 0, pointInTimeSeconds: 3600)
+        #expect(verdict(before, windowOnly).changeFiles == [expired])
+        #expect(verdict(listing([future, later[1]], [expired, kept]), windowOnly).changeFiles == [])
+
+        let after = listing([manifest(5, "2026-12-18T09:00:00Z"), future] + later + [child], [expired, kept])
+        #expect(TimelineActivity([after]).rivals(of: child.name.timeline) == [])
+        #expect(after.hasAdvanced(since: before) && !before.hasAdvanced(since: after))
+    }
+
     @Test func `a backup with too early a time does not expire the changes before it`() {
         let all = [manifest(10, "2026-12-18T13:00:00Z"), manifest(20, "2026-12-18T14:00:00Z"), manifest(30, "2026-12-10T14:10:00Z")]
         #expect(verdict(listing(all, [segment(11...25, "2026-12-18T14:05:00Z")])).changeFiles == [])

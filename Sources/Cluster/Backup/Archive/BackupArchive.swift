@@ -95,7 +95,7 @@ package final class BackupArchive {
     private func orphans(in listing: BackupListing) throws(ArchiveError) -> [BackupTimeline: RecoveryPoint] {
         let known = Set(listing.manifests.map(\.name.timeline))
         // A heartbeat may outlive the pruning of its timeline, so only one that is newer than all backups counts.
-        let newest = listing.manifests.map(\.taken).max() ?? BackupTimestamp(seconds: 0)
+        let newest = TimelineHistory(listing.manifests).entries.map(\.lastBackup).max() ?? BackupTimestamp(seconds: 0)
         var found = listing.heartbeats.filter { !known.contains($0.key) && $0.value.complete > newest }.mapValues(\.end)
         for (timeline, files) in Dictionary(grouping: listing.changeFiles, by: \.timeline) where !known.contains(timeline) {
             for file in files.sorted(by: { $0.last < $1.last }).suffix(2) {

@@ -43,9 +43,9 @@ package final class BackupCatalog {
 
     /// A timeline that is newer than all backups, and that no target can restore.
     private var lostTimeline: BackupTimeline? {
-        let manifests = sources.flatMap(\.listing.manifests)
+        let entries = TimelineHistory(sources.flatMap(\.listing.manifests)).entries
         return sources.flatMap(\.listing.orphans).first { timeline, point in
-            manifests.allSatisfy { $0.name.timeline != timeline && $0.taken < point.moment }
+            entries.allSatisfy { $0.timeline != timeline && $0.lastBackup < point.moment }
         }?.key
     }
 

@@ -65,7 +65,12 @@ package final class ChangeRecorder: Sendable {
     ) {
         (self.client, self.target, self.settings, self.clock) = (client, target, settings, clock)
         buffer = Mutex(ChangeBuffer(settings.buffer, run: Self.newRun(), after: point.revision))
-        status = Mutex(Progress(point: point, continuousSince: point.revision))
+        status = Mutex(Progress(point: Self.withoutFutureTime(point), continuousSince: point.revision))
+    }
+
+    /// A time from a clock that was ahead would outlast all later ones.
+    private static func withoutFutureTime(_ point: RecoveryPoint) -> RecoveryPoint {
+        RecoveryPoint(revision: point.revision, index: point.index, moment: min(point.moment, ClusterRevisionClock.now))
     }
 
     private static func newRun() -> String { Hexadecimal.encode(SecureRandom.bytes(4)) }

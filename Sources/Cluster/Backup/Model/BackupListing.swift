@@ -48,6 +48,22 @@ package struct BackupListing: Sendable {
         return (heartbeats.values.map(\.complete) + changeFiles.filter { timelines.contains($0.timeline) }.map(\.complete)).max()
     }
 
+    /// The last point of each timeline that has an authenticated backup. Its time is not the highest one if a clock has been ahead.
+    package var ends: [BackupTimeline: RecoveryPoint] {
+        var ends = Dictionary(manifests.map { ($0.name.timeline, $0.point) }, uniquingKeysWith: max)
+        for (timeline, point) in changeFiles.map({ ($0.timeline, $0.end) }) + heartbeats.map({ ($0.key, $0.value.end) }) {
+            ends[timeline] = ends[timeline].map { max($0, point) }
+        }
+        return ends
+    }
+
+    /// Whether a host has uploaded something since the earlier listing.
+    package func hasAdvanced(since earlier: BackupListing) -> Bool {
+        let before = earlier.ends
+        return heartbeats.contains { earlier.heartbeats[$0.key] != $0.value }
+            || ends.contains { timeline, end in before[timeline].map { $0 < end } ?? true }
+    }
+
     /// The damage that shows without reading any backup.
     package var damage: [String] {
         // A snapshot without a manifest shows that the timeline has had other backups than those of an evicted host.
@@ -162,11 +178,15 @@ package struct BackupListing: Sendable {
 package struct TimelineHistory: Sendable {
     package struct Entry: Sendable {
         package var timeline: BackupTimeline
+        /// The start according to the cluster record. It is later than that of the predecessor, but may be in the future.
+        package var recordedStart: BackupTimestamp
+        /// Never after the first backup.
         package var started: BackupTimestamp
         package var branch: BackupManifest.Branch?
         /// The lowest revision of its backups.
         var firstRevision: Int64
-        var lastBackup: BackupTimestamp
+        var firstBackup: BackupTimestamp
+        package var lastBackup: BackupTimestamp
 
         /// Whether the other timeline went on after this one began, which a predecessor does not.
         fileprivate func began(during other: Entry) -> Bool { other.timeline != timeline && other.lastBackup.seconds > started.seconds }
@@ -202,10 +222,11 @@ package struct TimelineHistory: Sendable {
     private static func entries(_ manifests: [BackupManifest]) -> [Entry] {
         Dictionary(grouping: manifests, by: \.name.timeline).map { timeline, backups in
             let oldest = backups.min() ?? backups[0]
+            let start = oldest.timelineStarted ?? oldest.taken
             return Entry(
-                timeline: timeline, started: oldest.timelineStarted ?? oldest.taken, branch: oldest.branch,
-                firstRevision: oldest.facts.revision, lastBackup: backups.map(\.taken).max() ?? oldest.taken)
-        }.sorted { ($0.started, $0.firstRevision) < ($1.started, $1.firstRevision) }
+                timeline: timeline, recordedStart: start, started: min(start, oldest.taken), branch: oldest.branch,
+                firstRevision: oldest.facts.revision, firstBackup: oldest.taken, lastBackup: (backups.max() ?? oldest).taken)
+        }.sorted { ($0.recordedStart, $0.firstRevision) < ($1.recordedStart, $1.firstRevision) }
     }
 
     /// The timeline that the cluster was on at that point. For a point before all backups, the first one.

@@ -83,8 +83,9 @@ package struct RetentionPolicy: Equatable, Sendable {
                 verdict.changeFiles += runs.flatMap(\.files)
                 continue
             }
-            // A backup that was taken with a clock that was behind must not expire those before it.
-            let window = verified[max(0, verified.prefix { $0.taken <= windowStart }.count - 1)...]
+            // A backup with too early a time must not expire those before it, nor one with a future time keep those after it.
+            let expired = verified.prefix { $0.taken <= windowStart || BackupHealth.isOfWrongClock($0.taken, now: now) }
+            let window = verified[(expired.lastIndex { $0.taken <= windowStart } ?? 0)...]
             guard let base = window.first else { continue }
             kept.formUnion(bases(among: window, runs))
             // Without changes, only this one can undo the restore that has ended the timeline.

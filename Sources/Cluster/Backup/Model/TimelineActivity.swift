@@ -17,14 +17,10 @@ package struct TimelineActivity: Sendable {
     private let spans: [Span]
 
     package init(_ listings: [BackupListing]) {
-        let manifests = listings.flatMap(\.manifests)
-        spans = TimelineHistory(manifests).entries.map { entry in
-            let backups = manifests.filter { $0.name.timeline == entry.timeline }.map(\.taken)
-            let changes = listings.flatMap(\.changeFiles).filter { $0.timeline == entry.timeline }.map(\.complete)
-            let heartbeats = listings.compactMap { $0.heartbeats[entry.timeline]?.complete }
-            return Span(
-                timeline: entry.timeline, firstBackup: backups.min() ?? entry.lastBackup,
-                lastUpload: (backups + changes + heartbeats).max() ?? entry.lastBackup)
+        let ends = listings.map(\.ends)
+        spans = TimelineHistory(listings.flatMap(\.manifests)).entries.map { entry in
+            let end = ends.compactMap { $0[entry.timeline] }.max()
+            return Span(timeline: entry.timeline, firstBackup: entry.firstBackup, lastUpload: end?.moment ?? entry.lastBackup)
         }
     }
 

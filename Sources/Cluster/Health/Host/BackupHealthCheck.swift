@@ -62,7 +62,10 @@ enum BackupHealthCheck: HostHealthCheck {
 
     private static func laggingTarget(_ report: BackupReport, _ now: BackupTimestamp) -> String? {
         report.targets.lazy.compactMap { target in
-            guard let last = target.changesMoment ?? target.verified?.taken, now.seconds - last.seconds > lagSeconds else { return nil }
+            // A time in the future is no evidence of a recent upload.
+            guard let last = target.changesMoment ?? target.verified?.taken, abs(now.seconds - last.seconds) > lagSeconds else {
+                return nil
+            }
             return "no changes have been uploaded to \(target.name) since \(BackupTimestamp(seconds: last.seconds))"
         }.first
     }

@@ -54,7 +54,7 @@ package struct Ledger: Sendable, Equatable {
     package var token: String
     /// The cluster's ID in hexadecimal; empty until the bootstrap has been verified.
     package var clusterID = ""
-    /// The time of the bootstrap, in seconds since 1970.
+    /// When the timeline began, in seconds since 1970. It orders the timelines: a restored one begins after its predecessor.
     package var bootstrapped: Int64 = 0
     /// Goes up with each inventory that takes effect.
     package var generation: Int64

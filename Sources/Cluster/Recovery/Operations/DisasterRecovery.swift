@@ -339,10 +339,13 @@ package struct DisasterRecovery: EmergencyProcedure {
 
     private func switchTimeline(_ operation: OpenOperation, _ view: ClusterView) async throws(OperationError) {
         try await checkLostHostsStayOffline(operation)
+        // The times of backups are those of the hosts, whatever this machine's clock says.
+        let hostTime = try await operation.agents.observe(spec.host).wallClock / 1_000_000_000
+        // The predecessor may have begun while a clock was ahead.
+        let start = max(hostTime, (operation.record.membership?.bootstrapped ?? 0).bounded + 1)
         var membership = Ledger(
             cluster: operation.inventory.name, state: .active, token: spec.token, clusterID: hex16(spec.clusterId),
-            bootstrapped: operation.runtime.now, generation: (operation.record.membership?.generation ?? 0) + 1,
-            digest: operation.inventory.digest,
+            bootstrapped: start, generation: (operation.record.membership?.generation ?? 0) + 1, digest: operation.inventory.digest,
             members: [Ledger.Member(name: spec.host, peerURL: spec.peerUrl, wasStarted: true, id: hex16(spec.memberId))])
         membership.isClosed = true
         if spec.parent != 0 { membership.branch = .init(parent: spec.parent, revision: spec.branchRevision) }

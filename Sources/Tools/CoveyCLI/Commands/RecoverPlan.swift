@@ -118,7 +118,7 @@ private struct RecoverPlanCommand {
         let ofCurrent = backups.filter { $0.timeline == current }.max { ($0.revision, $0.index) < ($1.revision, $1.index) }
         let backup = member.flatMap { $0.timeline == current ? backups.best(aheadOf: $0) : ofCurrent }
         if let newest = survey.newestTimeline, newest.timeline.id != current.rawValue, !command.flag("ignore-backups"),
-            newest.started.seconds > view.ledger?.bootstrapped ?? 0
+            newest.recordedStart.seconds > view.ledger?.bootstrapped ?? 0
         {
             TerminalOutput.data(survey.text(current: ClusterID(newest.timeline.id), chosen: nil))
             throw OperationError(

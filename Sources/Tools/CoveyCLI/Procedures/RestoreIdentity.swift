@@ -68,9 +68,9 @@ struct RestoreIdentity {
         if ClusterCAs.wallSeconds < end { ProgressLog(command.inventory).log("checking whether the cluster is still writing backups") }
         while ClusterCAs.wallSeconds < end {
             sleep(2)
-            do { if try source.archive.listing(of: command.inventory.name, uid: uid).lastUpload ?? last > last { return true } } catch {
-                throw OperationError(error)
-            }
+            let listing: BackupListing
+            do { listing = try source.archive.listing(of: command.inventory.name, uid: uid) } catch { throw OperationError(error) }
+            if listing.hasAdvanced(since: source.listing) { return true }
         }
         return false
     }
