@@ -196,6 +196,9 @@ private struct RecoverPlanCommand {
             let reason = plan.lost.contains(where: { name in plan.excluded.contains(name) }) ? "cannot be used" : "lost all data"
             let lost = plan.lost.isEmpty ? "all hosts with data are reachable" : "\(plan.lost.joined(separator: ", ")) \(reason)"
             TerminalOutput.data("Waiting will not restore quorum: \(lost).\n")
+            if plan.lost.contains(where: { view.agents[$0] != nil && !plan.excluded.contains($0) }) {
+                TerminalOutput.data("First check that the right disks are mounted there: on another one, the data only seems lost.\n")
+            }
         } else {
             let which = count == names.count ? names.joined(separator: " and ") : "\(count) of \(names.joined(separator: ", "))"
             let mounts = names.filter { view.agents[$0]?.has(.missingMount) == true }.map { "\n    \(Remedy.mountDisks(host: $0))" }
