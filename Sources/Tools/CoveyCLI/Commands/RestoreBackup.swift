@@ -319,9 +319,10 @@ private struct RestoreBackupCommand {
         var lines = [
             "\(fetched?.title ?? path) holds revision \(backup.revision), \(backup.records) records, \(backup.bytes >> 10) KiB; \(age)."
         ]
+        let isOtherTimeline = fetched.flatMap { backup in view.ledger.map { $0.timeline.clusterId != backup.timeline.id } } ?? false
         if fetched?.isRolledBack == true {
             lines.append("LOST: everything since then, and everything that was written after the cluster was rolled back.")
-        } else if let seen, seen < backup.revision, view.leader != nil {
+        } else if let seen, view.leader != nil, seen - backup.revision < (isOtherTimeline ? RevisionBump.distance : 0) {
             lines.append("LOST: all present data that the backup lacks. The cluster is at revision \(seen), so it has another history.")
         } else if let seen, seen - backup.revision >= RevisionBump.distance {
             lines.append(
