@@ -147,6 +147,7 @@ package final class SFTPTarget: PrunableTarget {
         return """
             the host key of \(host) is unknown. Add it, as root:
                 ssh-keyscan -p \(port) \(host) | tee -a /etc/ssh/ssh_known_hosts | ssh-keygen -lf -
+                chmod a+r /etc/ssh/ssh_known_hosts
             Then compare the fingerprint with the output of this command on \(host): ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub
             """
     }
