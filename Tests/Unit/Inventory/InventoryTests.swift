@@ -174,7 +174,7 @@ import Testing
             "metadata: {name: versions}\nspec: {hosts: {kv1: 10.0.0.1}}",
             "c.yaml:1:18: error: metadata.name: versions is reserved for a directory next to the clusters' data; choose another name"),
         Case(
-            threeHosts("applications: {app: {write: [/app/*], read: ['*']}}"),
+            threeHosts("applications: {app: {write: [/app/*], read: ['*']}}\n  auth: {enabled: true}"),
             "c.yaml:7:31: error: spec.applications.app.write: /app/* would match only keys with that asterisk; write the prefix /app/"),
         // Warnings: the inventory is still valid.
         Case(
