@@ -4,9 +4,11 @@ import json
 import time
 from pathlib import Path
 
+from drills.backups import RECIPIENT, enable_backups, target_report
 from drills.cluster import UNIT
 from drills.gaps import longest_gap_summary
 from drills.suites import PREVIOUS, runs_on, under_load
+from drills.targets import DIRECTORY, DirectoryTarget
 from systemdlab.processes import run
 
 
@@ -19,6 +21,12 @@ def running_commits(fleet):
         json.loads(host.text(f"/proc/{host.property(UNIT, 'MainPID')}/exe", "version", "-o", "json"))["commit"] for host in fleet.hosts}
 
 
+def backed_up_value(fleet, backup, *options):
+    """Each host has a target directory of its own, and any of them may have taken the backup."""
+    command = ["covey", "backup", "get", backup, "--key", "important", "--target", DIRECTORY, "-i", "/run/backup.key", *options]
+    return "".join(host.run(command, check=False).stdout for host in fleet.hosts)
+
+
 @runs_on(PREVIOUS)
 @under_load
 def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, package):
@@ -27,6 +35,10 @@ def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, pack
     old, new = commit_of(fleet.binary), commit_of(options.covey)
     assert old != new and running_commits(fleet) == {old}
     fleet.operate("certs", "issue", "shop", f"--output-dir={fleet.directory}/shop")
+    fleet.client(fleet.hosts[0]).put(b"important", b"before the upgrade")
+    enable_backups(fleet)
+    DirectoryTarget(fleet).prepare(fleet.spare)
+    old_backup = Path(target_report(fleet)["verified"]).stem.lstrip("0")
 
     # The new commands work with old agents, and with a mix of both.
     fleet.package, fleet.binary = package, Path(options.covey).resolve()
@@ -43,6 +55,12 @@ def test_the_previous_release_is_upgraded_and_rolled_back(testbed, options, pack
         fleet.operate(*command, "--soak", "1s")
         assert running_commits(fleet) == {commit}
     fleet.operate("release", "finalize")
+    fleet.operate("certs", "renew")
+    assert "before the upgrade" in backed_up_value(fleet, old_backup, "--accept-unsigned")
+    fleet.client(fleet.hosts[0]).put(b"important", b"after the upgrade")
+    fleet.operate("backup", "now")
+    assert "after the upgrade" in backed_up_value(fleet, "latest")
+    fleet.operate("kit", "export", "--to", RECIPIENT, f"--output-file={fleet.directory}/kit.age")
 
     leaving, joining = fleet.followers()[0], fleet.spare
     replacement = ("member", "replace", leaving.name, joining.name)
