@@ -166,10 +166,15 @@ def test_an_existing_account_with_a_shared_primary_group(site):
 
 def test_an_account_that_appears_late_or_changes(site):
     site.describe()
+    site.add_spare()
     site.create()
     host = site.hosts[0]
     sh(host, f"cp /etc/passwd /root/passwd; sed -i /^covey:/d /etc/passwd; systemctl restart {AGENT}; cp /root/passwd /etc/passwd")
     site.run("covey certs renew kv1 && covey restart kv1")
+    site.expect_intact()
+
+    sh(site.extra, "usermod --uid 2379 covey; groupmod --gid 2379 covey")
+    site.run("covey member replace kv2 kv4 --yes")
     site.expect_intact()
 
 
