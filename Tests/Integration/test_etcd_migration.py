@@ -83,6 +83,32 @@ def test_rolling_conversion_of_etcd37(scenario):
     print(convert_and_revert(scenario, "etcd37", 3))
 
 
+@pytest.mark.qualify("etcd37")
+@pytest.mark.parametrize("kind", ["etcd34", "etcd35", "etcd36", "etcd37"])
+def test_a_snapshot_of_the_newest_etcd_is_restored_for_each_release(scenario, env, kind):
+    snapshot = scenario.directory + "/snapshot.db"
+    source = scenario.cluster(kind=["etcd37"])[1]
+    source.put(b"kept", b"1")
+    covey = env.commands["covey"][0]
+    subprocess.run([covey, "ctl", "--endpoints", source.client_url, "snapshot", "save", snapshot], check=True)
+    source.kill()
+
+    c = scenario.cluster(kind=[kind])
+    node = c[1]
+    node.kill()
+    shutil.rmtree(node.data)
+    subprocess.run(
+        [covey, "util", "snapshot", "restore", snapshot, "--for-etcd", "--data-dir", node.data, "--name", node.name,
+         "--initial-cluster", f"{node.name}={node.peer_url}", "--initial-advertise-peer-urls", node.peer_url], check=True)
+    # The second start finds the versions that the first one has written.
+    for _ in range(2):
+        node.start()
+        c.ready()
+        assert [pair.value for pair in node.call("KV/Range", key=b"kept").kvs] == [b"1"]
+        node.put(b"later", b"")
+        node.kill()
+
+
 def test_data_that_etcdutl_has_restored_with_a_revision_bump_has_the_same_hash(scenario, env):
     tools, snapshot = os.path.dirname(env.commands["etcd35"][0]), scenario.directory + "/snapshot.db"
     c = scenario.cluster(kind=["etcd35"] * 3)

@@ -27,8 +27,22 @@ enum RestoreCommand {
         // Remove the temporary directory of an interrupted attempt. This fails if another process holds its lock.
         if try CoveyDataDirectory.exists(ours) { try remove(ours) }
         try restore(invocation, to: ours, wal: nil)
+        try forgetVersions(of: DataDirectory(ours, wal: nil))
         try ExportCommand.exportDirectory(try CoveyDataDirectory(ours), to: target, wal: invocation.path("wal-dir"), invocation.console)
         try remove(ours)
+    }
+
+    /// An etcd refuses the data of a later release, although keys, leases and users are stored alike. A new cluster has no version
+    /// until its members have agreed on one.
+    private static func forgetVersions(of directory: DataDirectory) throws(ToolError) {
+        let store = try CoveyDataDirectory.open(directory.store)
+        var batch = StoreBatch(number: 1)
+        batch.delete(.cluster, Bytes("clusterVersion".utf8))
+        batch.delete(.cluster, Bytes("downgrade".utf8))
+        batch.delete(.meta, Bytes("storageVersion".utf8))
+        store.submit(batch)
+        store.waitUntilCommitted()
+        if let failure = store.failure { throw ToolError(.error, "\(failure)") }
     }
 
     private static func remove(_ directory: String) throws(ToolError) {
