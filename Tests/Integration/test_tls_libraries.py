@@ -4,13 +4,16 @@ Each client connects to a host's address, verifies the certificate for `name`, a
 """
 
 import os
+import pathlib
 import subprocess
 
 import grpc
 import pytest
 from pyreqwest.client import SyncClientBuilder
 
-from harness.agents import Credentials, Deployment, openssl
+from harness import cleanup
+from harness.addresses import free_ports
+from harness.agents import Credentials, Deployment, Process, openssl, until
 from harness.checks import expect
 
 REQUEST = "GET /version HTTP/1.0\r\n\r\n"
@@ -137,3 +140,49 @@ def test_the_hosts_openssl_configuration_is_ignored(env, directory, monkeypatch)
         file.write("openssl_conf = init\n[init]\nalg_section = algorithms\n[algorithms]\ndefault_properties = fips=yes\n")
     monkeypatch.setenv("OPENSSL_CONF", configuration)
     Deployment(env, directory, voters=1).bootstrap()
+
+
+CA = "basicConstraints=critical,CA:TRUE\nkeyUsage=keyCertSign\n"
+CLIENT = "extendedKeyUsage=serverAuth,clientAuth\n"
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("kind", ["etcd35", "covey"])
+def test_client_certificates_are_judged_as_by_etcd(env, directory, kind):
+    files = pathlib.Path(directory)
+
+    def issue(name, issuer, extensions, subject=None):
+        (files / "extensions").write_text(extensions)
+        key, request = files / (name + ".key"), files / "request"
+        openssl("req", "-new", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-subj", "/CN=" + (subject or name), "-out", request)
+        signer = ["-CA", files / (issuer + ".crt"), "-CAkey", files / (issuer + ".key")] if issuer else ["-signkey", key]
+        openssl("x509", "-req", "-in", request, "-days", 2, *signer, "-extfile", files / "extensions", "-out", files / (name + ".crt"))
+
+    for name in ("old", "new", "untrusted"):
+        issue(name, None, CA, subject="ca")
+    (files / "trusted.crt").write_text((files / "old.crt").read_text() + (files / "new.crt").read_text())
+    issue("server", "new", "subjectAltName=IP:127.0.0.1\n")
+    url, peer = ("https://127.0.0.1:%d" % port for port in free_ports(2))
+    server = Process(
+        [*env.commands[kind], "--data-dir", files / "data", "--listen-client-urls", url, "--advertise-client-urls", url,
+         "--listen-peer-urls", peer.replace("https", "http"), "--client-cert-auth", "--trusted-ca-file", files / "trusted.crt",
+         "--cert-file", files / "server.crt", "--key-file", files / "server.key"], files / "server.log")
+    cleanup.defer(server.kill)
+
+    def is_served(name):
+        command = ["curl", "--silent", "--insecure", "--cert", files / (name + ".crt"), "--key", files / (name + ".key"), url + "/version"]
+        return "etcdserver" in subprocess.run(command, capture_output=True, text=True, timeout=120).stdout
+    until(lambda: is_served("server"), "the server does not start")
+
+    unidentified = CLIENT + "authorityKeyIdentifier=none\n"
+    for issuer, extensions, expected in [
+            ("new", CLIENT + "keyUsage=keyEncipherment,dataEncipherment\n", True),
+            ("new", CLIENT + "nsCertType=server\n", True),
+            ("new", "extendedKeyUsage=anyExtendedKeyUsage\n", True),
+            ("new", "extendedKeyUsage=serverAuth\nkeyUsage=keyEncipherment\n", False),
+            ("untrusted", CLIENT + "keyUsage=keyEncipherment\n", False),
+            ("old", unidentified, True), ("new", unidentified, True), ("untrusted", unidentified, False),
+            # Covey is stricter here, because its hosts have intermediate CAs.
+            ("new", CA, kind != "covey")]:
+        issue("client", issuer, extensions)
+        assert is_served("client") == expected, (issuer, extensions)

@@ -9,8 +9,9 @@ import COpenSSL
 package enum SelfIssuedCertificateVerifier {
     /// Like `X509_verify_cert`, but also accepts a leaf whose subject equals its CA's. The CA must be allowed to issue for `purpose`.
     package static func verify(_ context: OpaquePointer, purpose: Int32) -> Int32 {
+        unsafe GoVerificationRules.checkOnlyExtendedKeyUsage(context, purpose: purpose)
         guard let leaf = unsafe X509_STORE_CTX_get0_cert(context), let issuer = unsafe findIssuer(of: leaf, context, purpose) else {
-            return unsafe X509_verify_cert(context)
+            return unsafe GoVerificationRules.verifyWithSigningCA(context)
         }
         let itself = unsafe covey_certificates_new()
         defer { unsafe covey_certificates_free(itself) }
