@@ -251,6 +251,16 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(AdoptionDraft("main", members).refusals.map { $0.hasPrefix("kv1 has --enable-v2") } == (isOn ? [true] : []))
     }
 
+    @Test(arguments: [
+        ("--feature-gates=InitialCorruptCheck=true", false), ("--feature-gates=LeaseCheckpoint=true", true), ("--metrics=basic", false),
+        ("--metrics=extensive", true),
+    ])
+    func `a flag is reported unless a new member would have the same value`(_ argument: String, _ isReported: Bool) {
+        var members = Self.three
+        members[0].process?.arguments = [argument]
+        #expect(AdoptionDraft("main", members).remarks.contains { $0.hasPrefix("kv1 also has") } == isReported)
+    }
+
     @Test func `a flag that an inventory cannot express is reported`() {
         var members = Self.three
         members[0].process?.arguments = ["--cipher-suites=TLS_AES_128_GCM_SHA256"]

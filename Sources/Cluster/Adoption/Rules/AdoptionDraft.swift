@@ -253,14 +253,18 @@ package struct AdoptionDraft: Sendable, Equatable {
         "peer-client-cert-auth", "peer-client-cert-file", "peer-client-key-file", "peer-trusted-ca-file", "quota-backend-bytes",
         "heartbeat-interval", "election-timeout", "snapshot-count", "max-request-bytes", "max-txn-ops", "auto-compaction-mode",
         "auto-compaction-retention", "pre-vote", "watch-progress-notify-interval", "experimental-watch-progress-notify-interval", "logger",
-        "log-level", "log-outputs", "log-package-levels", "debug", "metrics", "enable-grpc-gateway", "unsupported-arch",
-        "strict-reconfig-check",
-        "feature-gates", "initial-corrupt-check", "experimental-initial-corrupt-check", "corrupt-check-time",
-        "experimental-corrupt-check-time", "enable-v2", "image-tag",
+        "log-level", "log-outputs", "log-package-levels", "debug", "unsupported-arch", "initial-corrupt-check",
+        "experimental-initial-corrupt-check",
+        "corrupt-check-time", "experimental-corrupt-check-time", "enable-v2", "image-tag",
+    ]
+
+    /// Flags that need a remark unless they have the value with which Covey starts a member.
+    private static let usualValues = [
+        "metrics": "basic", "enable-grpc-gateway": "true", "strict-reconfig-check": "true", "feature-gates": "InitialCorruptCheck=true",
     ]
 
     private mutating func noteExtraFlags(_ member: Member) {
-        let others = member.settings.filter { !Self.known.contains($0.key) }.keys.sorted()
+        let others = member.settings.filter { !Self.known.contains($0.key) && Self.usualValues[$0.key] != $0.value }.keys.sorted()
         for flag in others where flag.hasSuffix("crl-file") && member.settings[flag] != "" {
             refusals.append(
                 "\(member.name) has --\(flag), and Covey would accept the certificates in that list again. Remove the flag once they have "
@@ -272,9 +276,13 @@ package struct AdoptionDraft: Sendable, Equatable {
                     + "from etcd: to etcd3:), delete all keys under /v2/keys, and only then remove the flag")
         }
         guard !others.isEmpty else { return }
+        let forms = others.compactMap { flag in
+            LocalOverride.sectionAndKey(of: flag).map { ". Write --\(flag) there as `\($0.section): {\($0.key): VALUE}`" }
+        }
         remarks.append(
             "\(member.name) also has \(others.map { "--" + $0 }.joined(separator: ", ")). These flags apply only under its current "
                 + "unit. Before you migrate, replace or rebuild a member, add them to /etc/covey/\(cluster)/server.d/own.yaml on each host"
+                + forms.joined()
         )
     }
 

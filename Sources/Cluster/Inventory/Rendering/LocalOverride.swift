@@ -15,6 +15,16 @@ package struct LocalOverride: Sendable, Equatable {
         package init(description: String) { self.description = description }
     }
 
+    /// The section and key with which etcd's configuration file expresses a flag; nil if the flag's name is a key of its own. Covey's
+    /// server accepts both forms.
+    package static func sectionAndKey(of flag: String) -> (section: String, key: String)? {
+        let sections = [("peer-", "peer-transport-security"), ("client-", "client-transport-security")]
+        guard let (prefix, section) = sections.first(where: { flag.hasPrefix($0.0) }) else { return nil }
+        let name = flag.dropFirst(prefix.count)
+        if name.hasPrefix("cert-allowed-") { return (section, String(name.dropFirst("cert-".count))) }
+        return name == "skip-client-san-verification" ? (section, String(name)) : nil
+    }
+
     /// Reads the settings of one parsed file. `name` is the file's name, for error messages.
     package static func read(_ name: String, _ root: ParsedInventoryNode?) throws(Refusal) -> [LocalOverride] {
         guard let root else { return [] }

@@ -39,7 +39,7 @@ struct RenderFilesStep: SynchronousStep {
         try host.adoptedUnit.change(to: isMember(ledger) ? inventory.adoptedUnit(of: me.name) : nil)
         try RevocationLists(machine).write(request.step.record)
         let ofServer = try host.files.rendered(inventory, me, ledger, forNextStart: true)
-        try host.files.checkSettings(inventory, ofServer)
+        try host.files.checkSettings(inventory, ofServer, forNextStart: true)
         let unit = try machine.unit()
         // This must come first, because afterwards the files no longer have the running server's settings.
         host.server.recordRunningSettings(unit, ofServer)

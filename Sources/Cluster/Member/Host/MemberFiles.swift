@@ -1,5 +1,6 @@
 // Renders the files from which this host's member is started, from the inventory, the membership and the host's local settings.
 
+import Compatibility
 import Inventory
 import JSON
 import Linux
@@ -168,14 +169,30 @@ package struct MemberFiles {
     }
 
     /// A file that the server would refuse is not written, because the member would be gone after its next start.
-    package func checkSettings(_ inventory: Inventory, _ files: [RenderedFile]) throws(AgentError) {
-        guard inventory.engine.binary == nil, let file = files.first(where: { $0.path.hasSuffix("/server.yaml") }),
+    package func checkSettings(_ inventory: Inventory, _ files: [RenderedFile], forNextStart: Bool = false) throws(AgentError) {
+        if inventory.engine.binary != nil { return try checkEtcdReadsOverrides(inventory, forNextStart: forNextStart) }
+        guard let file = files.first(where: { $0.path.hasSuffix("/server.yaml") }),
             let reason = machine.validateConfiguration(Array(file.text.utf8))
         else { return }
         throw AgentError(
             .refused,
             "the server on \(machine.name) would not start with its settings: \(reason). Correct the files in "
                 + "\(machine.paths.localSettingsDirectory) on that host")
+    }
+
+    /// etcd ignores unknown keys without a word, which would lift a restriction to certain certificates.
+    private func checkEtcdReadsOverrides(_ inventory: Inventory, forNextStart: Bool) throws(AgentError) {
+        for setting in try machine.perform({ try localSettings() }) {
+            let ignored = "etcd would ignore \(setting.key) in \(machine.displayPath(setting.file)) on \(machine.name)"
+            if setting.section.isEmpty, let (section, key) = LocalOverride.sectionAndKey(of: setting.key) {
+                throw AgentError(.refused, "\(ignored). Write it as `\(section): {\(key): VALUE}`, with names in a list")
+            }
+            // An adopted unit does not use the overrides, which may be meant for a migration.
+            guard forNextStart, setting.key.hasPrefix("allowed-"), inventory.adoptedUnit(of: machine.name) == nil else { continue }
+            if let version = ClusterVersion(try nextVersion(inventory)), version < ClusterVersion(3, 5, 14) {
+                throw AgentError(.refused, "\(ignored). Upgrade to etcd 3.5.14 or later, or migrate to Covey")
+            }
+        }
     }
 
     /// The files of this host, according to the inventory in effect.
