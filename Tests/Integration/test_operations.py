@@ -1,5 +1,6 @@
 """Bootstrap, membership changes, releases and migration, with real agents as processes and the operator's real commands."""
 
+import base64
 import json
 import os
 import re
@@ -407,6 +408,40 @@ def test_data_stays_readable_for_the_rollback_target(env, directory):
 
 
 # Migration
+
+
+@pytest.mark.qualify("operations")
+@pytest.mark.parametrize("kind", ["etcd34", "etcd35"])
+def test_a_restriction_that_etcd_would_ignore_is_refused(env, directory, kind):
+    cluster = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap()
+    overrides = cluster.n1.configuration / "server.d/own.yaml"
+    overrides.parent.mkdir(exist_ok=True)
+    overrides.write_text("peer-cert-allowed-cn: n1\n")
+    assert "peer-transport-security: {allowed-cn: VALUE}" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
+    overrides.write_text("peer-transport-security: {allowed-cn: [n1]}\n")
+    if kind == "etcd34":
+        assert "Upgrade to etcd 3.5.14" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
+    else:
+        cluster.operator.covey("apply", "--yes", "--soak", "0s")
+        assert "allowed-cn" in (cluster.n1.configuration / "server.yaml").read_text()
+
+
+@pytest.mark.qualify("operations")
+def test_a_migration_that_could_exceed_the_quota_is_refused(env, directory):
+    cluster = Deployment(env, directory, voters=1, tls=NO_TLS, server=server_setting(env, "etcd35"))
+    operator = cluster.bootstrap().operator
+    # Each of these values takes two pages in Covey's store.
+    value = base64.b64encode(b"x" * 4200).decode()
+    for batch in range(83):
+        keys = [base64.b64encode(b"data/%d/%d" % (batch, number)).decode() for number in range(100)]
+        body = json.dumps({"success": [{"requestPut": {"key": key, "value": value}} for key in keys]}).encode()
+        urllib.request.urlopen("http://%s:%d/v3/kv/txn" % (cluster.n1.address, cluster.n1.ports["client"]), body, timeout=60).close()
+    for option in ("--dry-run", "--yes"):
+        advice = re.search(r"raise spec.storage.quota to (\w+)", operator.covey("migrate", "--to", "covey", option, code=3).output)
+    operator.configure(storage="{maxFsyncP99: 1s, quota: %s}" % advice[1])
+    operator.covey("apply", "--yes", "--soak", "0s")
+    operator.covey("migrate", "--to", "covey", "--yes", "--soak", "0s")
+    operator.ctl("put", "still", "writable")
 
 
 @pytest.mark.thorough

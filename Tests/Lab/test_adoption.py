@@ -118,7 +118,8 @@ def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
         host.run(["systemctl", "start", ETCD], check=False)
         expect(host.property(ETCD, "ActiveState") == "inactive", f"{host.name}: {ETCD} was started on Covey's data")
     testbed.writer.wait_for_more(500, seconds=120)
-    back = migrate(testbed, "etcd")
+    assert "to their own units" in fleet.operate("migrate", "--to", "etcd", status=3)
+    back = migrate(testbed, "etcd", options=["--yes"])
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("inactive", "active"), f"{host.name}: {UNIT} and {ETCD} are {states}")

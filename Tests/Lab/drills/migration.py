@@ -16,13 +16,14 @@ def delete_kept_data(fleet):
         host.run(["sh", "-c", f"rm -rf {fleet.data}/member.*"])
 
 
-def migrate(testbed, to, run_migration=None):
+def migrate(testbed, to, run_migration=None, options=()):
     """Migrates to the engine `to`. Returns a summary of the duration and the write downtime. `run_migration` replaces the plain command,
     and returns its output and how it ended."""
     fleet, started_at = testbed.cluster, time.monotonic()
     ids = {name: status["member_id"] for name, status in fleet.statuses().items()}
     leader = fleet.leader().name
-    output, outcome = run_migration() if run_migration else (fleet.operate("migrate", "--to", to, "--soak", "1s"), "undisturbed")
+    command = ("migrate", "--to", to, "--soak", "1s", *options)
+    output, outcome = run_migration() if run_migration else (fleet.operate(*command), "undisturbed")
     took = time.monotonic() - started_at
     testbed.writer.wait_for_more()
     now = {name: status["member_id"] for name, status in fleet.statuses().items()}

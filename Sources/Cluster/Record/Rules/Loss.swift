@@ -26,6 +26,8 @@ package enum Loss: Sendable, Hashable {
     case distrustUnknownCA
     /// A migration raises the cluster version, which cannot be lowered to 3.4 again.
     case leaveEtcd34
+    /// A migration returns these members to the units from which they were adopted.
+    case inventorySettings(hosts: [String], storeBytes: Int64)
     /// A backup is restored into a clone.
     case newIdentity
     /// New hosts are enrolled with the identity of a cluster that is declared dead.
@@ -103,6 +105,7 @@ package enum Loss: Sendable, Hashable {
         case .weakerBackups(let text): text.lowercased()
         case .application(let name, _): "cut off \(name)"
         case .leaveEtcd34: "leave 3.4"
+        case .inventorySettings: "former settings"
         case .bypassHosts(let hosts): "bypass \(hosts.joined(separator: " "))"
         }
     }
@@ -141,6 +144,9 @@ package enum Loss: Sendable, Hashable {
         case .weakerBackups(let text): text
         case .application(let name, let reason): "CUTS OFF \(name): \(reason)"
         case .leaveEtcd34: "RAISES the cluster version to 3.5: etcd 3.4 can never run this cluster again"
+        case .inventorySettings(let hosts, let bytes):
+            "RETURNS \(hosts.joined(separator: ", ")) to their own units, where spec.storage.quota, spec.tuning and server.d do not apply. "
+                + "First repeat any later changes there: writes will fail unless --quota-backend-bytes is well above \(bytes >> 20) MiB"
         case .distrustUnknownCA: "DISTRUSTS an older client CA without waiting for its clients: their certificates stop working"
         case .bypassHosts(let hosts):
             "CONTINUES without \(hosts.joined(separator: ", ")), and discards any operation or revocation that only they know of"

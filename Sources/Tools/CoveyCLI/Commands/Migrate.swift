@@ -109,6 +109,7 @@ private struct MigrationPlan {
         try coordinator.checking { try AdoptedCertificates.checkChange(of: view.record?.content, to: wanted, now: session.runtime.now) }
         let fit = try await Self.fit(wanted, session, ledger)
         if let obstacle = fit.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
+        try EngineMigration.checkQuota(of: wanted, view, file: coordinator.file)
         isIrreversible = fit.isIrreversible
         var list = TableOutput(["HOST", "NOW", "THEN", "ACTION"])
         let hosts = session.inventory.hosts.filter(ledger.has)
