@@ -539,6 +539,8 @@ package final class BackupRunner: Sendable {
         } else {
             verifier = try await VoterHashVerifier.collect(client, voters, revision: staged.facts.revision, storeBytes: bytes)
         }
+        // After a write, etcd has only its cached hash for the revision of a compaction, which is from before that compaction.
+        if verifier.compactRevision < staged.facts.compactRevision { throw VoterHashVerifier.Failure.compacted }
         (staged.facts.hashKV, staged.facts.keys) = (verifier.hash, verifier.keys)
         staged.facts.hashRevision = verifier.revision == staged.facts.revision ? nil : verifier.revision
         // Record the compaction revision too, because the hash depends on it.
