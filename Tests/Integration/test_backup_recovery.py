@@ -664,6 +664,41 @@ def test_a_backup_succeeds_although_compactions_overtake_its_copy(env, directory
     backup.wait(0)
 
 
+@pytest.mark.qualify("backups")
+def test_a_write_during_the_backup_of_an_idle_etcd_does_not_make_it_suspect(env, directory):
+    target = pathlib.Path(directory, "target")
+    target.mkdir()
+    settings = "{targets: {near: %s}, changes: 0s, rate: 1MiB}" % target
+    cluster = Deployment(env, directory, voters=1, backup=settings, server=server_setting(env, "etcd35")).bootstrap()
+    operator, staging = cluster.operator, cluster.n1.root / "var/lib/covey-backup/main"
+    until(lambda: list(target.glob("**/full/*.json")), "the first backup is not taken")
+    fill = "for key in a b c d e f; do yes | head -c 1000000 | covey ctl put $key; done"
+    operator.run("sh", "-ec", fill, variables=operator.client_variables())
+    operator.ctl("compact", "--physical", json.loads(operator.ctl("put", "a", "", "-w", "json").stdout)["header"]["revision"])
+    backup = operator.start("backup", "now")
+
+    def is_copying():
+        with contextlib.suppress(FileNotFoundError):
+            return any(part.stat().st_size > 0 for part in staging.glob("*.db.part"))
+    until(lambda: is_copying() or backup.popen.poll() is not None, "the backup does not begin")
+    operator.ctl("put", "late", "")
+    backup.wait(0)
+
+
+@pytest.mark.qualify("backups")
+def test_a_restore_without_a_quorum_does_not_promise_that_no_key_is_lost(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator = cluster.operator
+    operator.ctl("snapshot", "save", "snapshot.db", host=cluster.n1)
+    assert "LOST: any later changes of leases" in operator.covey("restore", "snapshot.db", "--dry-run").output
+    cluster.n1.kill()
+    until(lambda: operator.ctl("put", "later", "", code=(0, 1), host=cluster.n2).code == 0, "the others do not serve")
+    cluster.n2.kill()
+    cluster.n3.kill()
+    cluster.n1.start()
+    assert "LOST: everything written after the backup" in operator.covey("restore", "snapshot.db", "--dry-run").output
+
+
 def test_a_restore_checks_the_first_members_ports_beforehand(env, directory):
     source = Deployment(env, f"{directory}/source", voters=1).bootstrap()
     source.operator.ctl("snapshot", "save", f"{directory}/snapshot.db")

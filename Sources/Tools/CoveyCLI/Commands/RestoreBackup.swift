@@ -329,11 +329,13 @@ private struct RestoreBackupCommand {
                 "LOST: everything since then. The cluster was restored or recovered after this backup, and is at revision \(seen).")
         } else if let seen, seen > backup.revision {
             lines.append("LOST: everything since then. So far, the cluster has reached revision \(seen), \(seen - backup.revision) more.")
+        } else if seen == nil {
+            lines.append("LOST: everything written after the backup. No reachable host can report how much that is.")
+        } else if view.leader == nil {
+            // Only a quorum is sure to have every acknowledged write.
+            lines.append("LOST: everything written after the backup. No reachable host has a higher revision, but another one may.")
         } else {
-            lines.append(
-                seen == nil
-                    ? "LOST: everything written after the backup. No reachable host can report how much that is."
-                    : "LOST: any later changes of leases, users and roles. No reachable host has a higher revision.")
+            lines.append("LOST: any later changes of leases, users and roles. No reachable host has a higher revision.")
         }
         let serving = view.members.filter { ($0.value.isHealthy || $0.value.isLoginRefused) && view.agents[$0.key] != nil }.keys.sorted()
         if !serving.isEmpty {
