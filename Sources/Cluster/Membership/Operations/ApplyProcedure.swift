@@ -144,7 +144,9 @@ package final class ApplyProcedure: Procedure {
             coordinator.console.log(
                 "! \(options.adding[0]) is already a member and \(options.removing[0]) is not; check the argument order")
         }
-        let voters = Set(coordinator.inventory.voters.map(\.name) + options.adding).subtracting(options.removing)
+        var voters = Set(coordinator.inventory.voters.map(\.name) + options.adding).subtracting(options.removing)
+        // A recovery may have continued from a spare's data.
+        if voters.isEmpty { voters = Set(members).intersection(listed).subtracting(options.removing) }
         guard !voters.isEmpty else {
             throw OperationError(.refused, text: "COUNT: the change would leave no voters.\nTo end the cluster: \(Remedy.decommission)")
         }
