@@ -431,6 +431,34 @@ def test_a_wrong_clock_during_a_restore_does_not_reorder_the_timelines(env, dire
 
 
 @pytest.mark.qualify("backups")
+def test_a_wrong_clock_during_a_bootstrap_does_not_reorder_the_timelines(env, directory):
+    operator = Machine(env.covey, pathlib.Path(directory, "operator"))
+    operator.variables["LD_PRELOAD"] = str(clock_library(pathlib.Path(directory), 180))
+    cluster = BackedUpCluster(env, directory, voters=1, operator=operator)
+    del operator.variables["LD_PRELOAD"]
+    operator.covey("decommission", "--yes")
+    operator.covey("apply", "--yes")
+    operator.ctl("put", "data/cluster", "second")
+    cluster.back_up()
+    assert "second" in operator.covey("backup", "get", "latest", "--key", "data/cluster", "-i", "key.txt").stdout
+
+
+@pytest.mark.qualify("backups")
+def test_the_lost_voters_can_be_removed_after_a_recovery_from_a_replaced_member(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator = cluster.operator
+    cluster.n1.kill()
+    operator.covey("member", "replace", "n1", "n4", "--yes")
+    for host in (cluster.n2, cluster.n3, cluster.n4):
+        host.kill()
+    cluster.n1.start()
+    operator.covey("recover", "plan")
+    operator.covey("recover", "apply", "recovery-main.json", "--yes", code=(0, 4))
+    operator.covey("member", "remove", "n2", "n3", "n4", "--accept-even", "--yes")
+    operator.ctl("put", "served", "again", host=cluster.n1)
+
+
+@pytest.mark.qualify("backups")
 def test_a_backup_that_was_due_during_an_outage_follows_it(env, directory):
     cluster = BackedUpCluster(env, directory, schedule=(now() + datetime.timedelta(seconds=90)).strftime("%H:%M:%S"))
     report = cluster.backup_host().root / "var/lib/covey-backup/main/report.json"

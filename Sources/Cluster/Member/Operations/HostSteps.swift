@@ -34,6 +34,14 @@ package struct HostSteps: Sendable {
         }
     }
 
+    /// The time at which a new timeline begins, which orders it among the others. Backups have the times of the hosts, so the clock of
+    /// the operator's machine does not count.
+    package func startOfTimeline(on host: String) async throws(OperationError) -> Int64 {
+        let now = try await operation.agents.observe(host, policy: .repeatable).wallClock / 1_000_000_000
+        // The predecessor may have begun while the hosts' clocks were ahead.
+        return max(now, (operation.record.membership?.bootstrapped ?? 0).bounded + 1)
+    }
+
     /// Stops a server that is no current member, and quarantines its data.
     package func clear(_ host: String, reason: String) async throws(OperationError) {
         let report = try await operation.agents.observe(host, policy: .repeatable)

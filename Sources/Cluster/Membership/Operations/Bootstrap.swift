@@ -65,9 +65,14 @@ struct Bootstrap: Sendable {
     func activate(_ membership: Ledger) async throws(OperationError) {
         var membership = membership
         let (cluster, ids) = try await identify(membership.members.map(\.name))
-        (membership.state, membership.clusterID, membership.bootstrapped) = (.active, hex16(cluster), operation.runtime.now)
+        membership.state = .active
+        membership.clusterID = hex16(cluster)
+        membership.bootstrapped = try await hosts.startOfTimeline(on: membership.members[0].name)
         for (name, id) in ids { membership.update(name) { ($0.id, $0.wasStarted) = (hex16(id), true) } }
-        try await operation.commit { [membership] in $0.membership = membership }
+        try await operation.commit { [membership] record in
+            record.membership = membership
+            record.operation?.completed.append(AgentPB.Operation.creationCheckpoint)
+        }
     }
 
     /// Waits until the members on these hosts are healthy and connected, and all report one cluster that consists of exactly themselves.
@@ -175,4 +180,11 @@ extension Impact {
         let outage: [Loss] = view.record?.activeMembership == nil ? [] : [.outage]
         return Impact(losses: outage + tokens.map { .endTimeline(token: $0) } + withData.map { .quarantine(host: $0) })
     }
+}
+
+extension AgentPB.Operation {
+    fileprivate static let creationCheckpoint = "create"
+
+    /// Whether it has bootstrapped or adopted the cluster.
+    package var hasCreatedCluster: Bool { completed.contains(Self.creationCheckpoint) }
 }

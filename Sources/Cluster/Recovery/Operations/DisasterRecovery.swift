@@ -339,10 +339,7 @@ package struct DisasterRecovery: EmergencyProcedure {
 
     private func switchTimeline(_ operation: OpenOperation, _ view: ClusterView) async throws(OperationError) {
         try await checkLostHostsStayOffline(operation)
-        // The times of backups are those of the hosts, whatever this machine's clock says.
-        let hostTime = try await operation.agents.observe(spec.host).wallClock / 1_000_000_000
-        // The predecessor may have begun while a clock was ahead.
-        let start = max(hostTime, (operation.record.membership?.bootstrapped ?? 0).bounded + 1)
+        let start = try await HostSteps(operation).startOfTimeline(on: spec.host)
         var membership = Ledger(
             cluster: operation.inventory.name, state: .active, token: spec.token, clusterID: hex16(spec.clusterId),
             bootstrapped: start, generation: (operation.record.membership?.generation ?? 0) + 1, digest: operation.inventory.digest,

@@ -107,9 +107,9 @@ extension ClusterCommand {
 
     /// Writes the recovery kit if the operation that has just ended bootstrapped or adopted the cluster.
     func writeKitIfCreated(_ session: OperatorSession) {
-        guard let record = session.reader.record, let operation = record.operation, let membership = record.activeMembership,
-            [ApplyProcedure.kind, AdoptionProcedure.kind].contains(operation.kind), membership.bootstrapped >= operation.began
-        else { return }
+        guard let record = session.reader.record, record.activeMembership != nil, record.operation?.hasCreatedCluster == true else {
+            return
+        }
         RecoveryKit.writeAfterBootstrap(self, session)
     }
 }
