@@ -140,14 +140,27 @@ package struct HostSteps: Sendable {
 
     func waitUntilHealthy(_ host: String, seconds: Int = 120) async throws(OperationError) {
         var member: MemberView?
+        // The first member of a restored cluster has nobody to differ from, so waiting would not end the alarm.
+        var hasInheritedAlarm: Bool {
+            operation.record.membership?.isClosed == true && operation.voters == [host]
+                && member?.facts?.errors.contains { $0.contains("alarm:CORRUPT") } == true
+        }
         try await operation.wait(seconds: operation.storeTimeout(seconds: seconds), "\(host) is not healthy", of: host) {
             member = await operation.coordinator.reader.probeMembers([host]).members[host]
             // With client certificates, a refusal is temporary. But external ones may need a password, which restored data may lack.
             let isRestored = operation.inventory.clientCA.externalDirectory != nil && operation.record.membership?.isClosed == true
             let isRefusalFinal = operation.inventory.clientCA.isNone || isRestored && operation.voters == [host]
-            return member?.isHealthy == true || member?.isLoginRefused == true && isRefusalFinal
+            return member?.isHealthy == true || member?.isLoginRefused == true && isRefusalFinal || hasInheritedAlarm
         }
         guard member?.isHealthy != true else { return }
+        if hasInheritedAlarm {
+            throw OperationError(
+                .stopped,
+                text: "this data has the CORRUPT alarm of its former cluster, so it may be from a member that differed from the others.\n"
+                    + "To use it nevertheless, run this, and resume the operation: "
+                    + Remedy.client(.disarmAlarms).command(file: operation.coordinator.file)
+                    + "\nOtherwise abort the operation, and restore an earlier backup")
+        }
         throw OperationError(
             .stopped, text: "the data on \(host) has authentication enabled. \(MemberView.loginAdvice(operation.inventory.name))")
     }
