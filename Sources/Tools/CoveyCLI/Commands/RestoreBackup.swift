@@ -235,7 +235,7 @@ private struct RestoreBackupCommand {
             throw OperationError(text: "cannot find the covey binary through /proc/self/exe")
         }
         let response = OfflineToolRunner(binary: binary, isUnit: false).run(
-            ["get", path, key, "-w", "json"] + (isPrefix ? ["--prefix"] : []))
+            ["get", "-w", "json"] + (isPrefix ? ["--prefix"] : []) + ["--", path, key])
         // The output is not JSON when the command failed.
         guard response.succeeded, let json = try? JSONValue(parsing: response.output), let keys = KeyRestore(json) else {
             throw OperationError(.usage, text: "\(path): \(response.errorMessage)")
@@ -249,6 +249,7 @@ private struct RestoreBackupCommand {
         var counts: [KeyRestore.Outcome: Int] = [:]
         let pairs = try await pairsExceptPatronis(keys, selection: key, client)
         let skipped = command.flag("keep-leases") ? 0 : pairs.count(where: \.hadLease)
+        var hasRefusedKeys = false
         var written: Int { (counts[.restored] ?? 0) + (counts[.replaced] ?? 0) }
         for pair in pairs where skipped == 0 || !pair.hadLease {
             try session.runtime.checkInterruption(before: String(decoding: pair.key, as: UTF8.self))
@@ -258,6 +259,10 @@ private struct RestoreBackupCommand {
                 if outcome == .newer {
                     TerminalOutput.data("modified since the backup, skipped: \(String(decoding: pair.key, as: UTF8.self))\n")
                 }
+            } catch  where error.code == .invalidArgument {
+                // A value at the size limit does not fit into a transaction, and a repetition would stop at it again.
+                TerminalOutput.error("! not restored: \(String(decoding: pair.key, as: UTF8.self)): \(error)\n")
+                hasRefusedKeys = true
             } catch {
                 let progress = "\n\(written) of \(keys.pairs.count) keys were restored before this one. Repeat the command for the others"
                 throw OperationError(text: "\(String(decoding: pair.key, as: UTF8.self)): \(error)" + (isDryRun ? "" : progress))
@@ -279,7 +284,7 @@ private struct RestoreBackupCommand {
         } else if written > 0, pairs.contains(where: \.hadLease) {
             TerminalOutput.data("Some of these keys had leases that no longer exist: they will not expire until you delete them.\n")
         }
-        return 0
+        return hasRefusedKeys ? 1 : 0
     }
 
     private func pairsExceptPatronis(_ keys: KeyRestore, selection: String, _ client: Client) async throws(OperationError)
