@@ -727,6 +727,55 @@ def test_a_restore_without_a_quorum_does_not_promise_that_no_key_is_lost(env, di
     assert "LOST: everything written after the backup" in operator.covey("restore", "snapshot.db", "--dry-run").output
 
 
+@pytest.mark.qualify("backups")
+def test_a_restore_stops_at_an_inherited_corrupt_alarm_and_says_how_to_go_on(env, directory):
+    cluster = Deployment(env, directory, voters=1, tls="{clientCA: {mode: none}, peerCA: {mode: none}}").bootstrap()
+    operator = cluster.operator
+    member = json.loads(operator.ctl("put", "kept", "yes", "-w", "json").stdout)["header"]["member_id"]
+    alarm = json.dumps({"action": "ACTIVATE", "memberID": str(member), "alarm": "CORRUPT"})
+    operator.run("curl", "-fsS", "http://%s:%d/v3/maintenance/alarm" % (cluster.n1.address, cluster.n1.ports["client"]), "-d", alarm)
+    operator.ctl("snapshot", "save", "snapshot.db")
+    output = operator.covey("restore", "snapshot.db", "--yes", code=4).output
+    operator.follow(re.search(r"resume the operation: (.*)", output)[1])
+    operator.covey("op", "resume")
+    assert "yes" in operator.ctl("get", "kept").stdout
+
+
+@pytest.mark.qualify("backups")
+def test_data_of_a_later_version_is_restored_to_a_pinned_server(env, directory):
+    cluster = Deployment(env, directory, voters=1).bootstrap()
+    overrides = cluster.n1.configuration / "server.d/own.yaml"
+    overrides.parent.mkdir(exist_ok=True)
+    overrides.write_text('compatibility-version: "3.5"\n')
+    cluster.operator.covey("apply", "--yes", "--soak", "0s")
+
+    client, peer = ("http://127.0.0.1:%d" % port for port in free_ports(2))
+    source = Process(
+        [cluster.binary, "server", "--data-dir", cluster.directory / "source", "--compatibility-version=3.6",
+         "--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer], cluster.directory / "source.log")
+    cleanup.defer(source.kill)
+    until(lambda: '"etcdcluster":"3.6' in cluster.operator.run("curl", "-s", client + "/version", code=range(99)).stdout, "no version")
+    for words in (["put", "kept", "yes"], ["snapshot", "save", "snapshot.db"]):
+        cluster.operator.run("covey", "ctl", "--endpoints", client, *words)
+    cluster.operator.covey("restore", "snapshot.db", "--yes")
+    assert "yes" in cluster.operator.ctl("get", "kept").stdout
+
+
+@pytest.mark.qualify("backups")
+def test_a_key_that_cannot_be_written_does_not_stop_the_restore_of_the_others(env, directory):
+    cluster = Deployment(env, directory, voters=1, tuning="{requestMax: 1MiB}").bootstrap()
+    operator = cluster.operator
+    operator.run("sh", "-ec", "yes | head -c 1000000 | covey ctl put -- -a", variables=operator.client_variables())
+    operator.ctl("put", "--", "-b", "small")
+    operator.ctl("snapshot", "save", "snapshot.db")
+    operator.ctl("del", "--prefix", "--", "-")
+    operator.configure(tuning="{requestMax: 768KiB}")
+    operator.covey("apply", "--yes", "--soak", "0s")
+    operator.covey("restart", "--yes", "--soak", "0s")
+    assert "not restored: -a" in operator.covey("restore", "snapshot.db", "--prefix=-", code=1).output
+    assert "small" in operator.ctl("get", "--", "-b").stdout
+
+
 def test_a_restore_checks_the_first_members_ports_beforehand(env, directory):
     source = Deployment(env, f"{directory}/source", voters=1).bootstrap()
     source.operator.ctl("snapshot", "save", f"{directory}/snapshot.db")

@@ -416,6 +416,8 @@ def test_a_restriction_that_etcd_would_ignore_is_refused(env, directory, kind):
     cluster = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap()
     overrides = cluster.n1.configuration / "server.d/own.yaml"
     overrides.parent.mkdir(exist_ok=True)
+    overrides.write_text("grpc-keepalive-min-time: 1s\n")
+    assert "would not start" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
     overrides.write_text("peer-cert-allowed-cn: n1\n")
     assert "peer-transport-security: {allowed-cn: VALUE}" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
     overrides.write_text("peer-transport-security: {allowed-cn: [n1]}\n")

@@ -70,6 +70,9 @@ enum UtilCommandTree {
                     "source-wal-dir", .text, "Path to the old member's WAL directory, if it is outside its data directory",
                     hidden: release.usesEtcdName),
                 Option("for-etcd", .bool, "Create the data directory in etcd's format instead of Covey's", hidden: release.usesEtcdName),
+                Option(
+                    "drop-cluster-version", .bool, "Let the new cluster's members decide its version, as --for-etcd does",
+                    hidden: release.usesEtcdName),
                 Option("drop-leases", .bool, "Revoke all leases, so that no lock returns to a former holder", hidden: release.usesEtcdName),
                 dataFormat,
             ]

@@ -22,7 +22,7 @@ package struct Drift {
     /// Finds drop-ins of the unit and settings files that Covey does not write.
     private func describeLocalSettings(_ seen: inout AgentPB.ObserveResponse) {
         // Settings that cannot be read appear among the differences.
-        let own = (try? files.localSettings()) ?? []
+        let own = (try? LocalOverride.all(on: machine)) ?? []
         for file in Set(own.map(\.file)).sorted() {
             let names = own.filter { $0.file == file }.map { $0.section.isEmpty ? $0.key : "\($0.section).\($0.key)" }
             seen.localSettings.append("\(file.dropFirst(machine.paths.root.utf8.count)) (\(names.joined(separator: ", ")))")

@@ -33,6 +33,8 @@ package struct MemberDataPaths: Sendable {
     /// The data that is inspected and copied: the member's, or a quarantine entry.
     private var source: (data: String, wal: String?)
     private let isSourceQuarantined: Bool
+    /// An override may limit the server to an earlier version than the data's.
+    private let isVersionPinned: Bool
 
     /// `quarantined` names a quarantine entry to read instead of the member's data.
     package init(_ machine: Machine, quarantined: String = "") throws(AgentError) {
@@ -45,6 +47,8 @@ package struct MemberDataPaths: Sendable {
             ? machine.paths.root + HostFileRenderer.ackWatermarkFile(machine.cluster) : machine.paths.ackWatermarkDirectory + "/watermark"
         environment = machine.environment
         owner = try AdoptedUnit(machine).dataOwner
+        // Overrides that cannot be read are refused when the server's files are rendered.
+        isVersionPinned = bestEffort { try LocalOverride.all(on: machine) }?.contains { $0.key == "compatibility-version" } == true
         isSourceQuarantined = !quarantined.isEmpty
         source = isSourceQuarantined ? try Quarantine(machine).open(quarantined, for: owner ?? machine.serverOwner) : (data, wal)
     }
@@ -104,6 +108,7 @@ package struct MemberDataPaths: Sendable {
         if let newLog { words += ["--wal-dir", newLog] }
         if spec.backup == nil, let wal = self.source.wal { words += ["--source-wal-dir", wal] }
         if spec.bump > 0 { words += ["--bump-revision", String(spec.bump), "--mark-compacted"] }
+        if isVersionPinned { words.append("--drop-cluster-version") }
         if spec.dropsLeases { words.append("--drop-leases") }
         do throws(ReleaseError) { words.append(target?.engine.binary != nil ? "--for-etcd" : try formatOption()) } catch {
             return "\(error)"

@@ -29,7 +29,7 @@ package struct MemberFiles {
         _ inventory: Inventory, _ me: Inventory.Host, _ ledger: Ledger, forNextStart: Bool = false
     ) throws(AgentError) -> [RenderedFile] {
         guard ledger.members.contains(where: { $0.name == machine.name }), inventory.adoptedUnit(of: machine.name) == nil else { return [] }
-        let own = try machine.perform { () throws(LocalOverride.Refusal) in try localSettings() }
+        let own = try machine.perform { () throws(LocalOverride.Refusal) in try LocalOverride.all(on: machine) }
         let names = try upstreamNames(inventory, forNextStart: forNextStart)
         let admission = ledger.state == .pending || ledger.isClosed ? BootstrapAllowlistFile(machine).file(inventory) : nil
         if machine.backend.name == "systemd" {
@@ -147,33 +147,17 @@ package struct MemberFiles {
         }
     }
 
-    /// In the order of the files' names; the last value counts.
-    func localSettings() throws(LocalOverride.Refusal) -> [LocalOverride] {
-        let directory = machine.paths.localSettingsDirectory
-        var all: [LocalOverride] = []
-        let names: [String]
-        do throws(SystemError) { names = try machine.disk.namesIfExists(in: directory) } catch {
-            throw LocalOverride.Refusal(description: "\(error)")
-        }
-        for name in names where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
-            let path = "\(directory)/\(name)"
-            let bytes: [UInt8]
-            do throws(SystemError) { bytes = try machine.disk.read(path) } catch { throw LocalOverride.Refusal(description: "\(error)") }
-            let root: YAMLNode?
-            do throws(YAMLError) { root = try YAMLNode.parse(bytes) } catch {
-                throw LocalOverride.Refusal(description: "\(path):\(error.line): \(error.problem)")
-            }
-            all += try LocalOverride.read(path, root.map { ParsedInventoryNode($0) })
-        }
-        return LocalOverride.merge(all)
-    }
-
     /// A file that the server would refuse is not written, because the member would be gone after its next start.
     package func checkSettings(_ inventory: Inventory, _ files: [RenderedFile], forNextStart: Bool = false) throws(AgentError) {
-        if inventory.engine.binary != nil { return try checkEtcdReadsOverrides(inventory, forNextStart: forNextStart) }
-        guard let file = files.first(where: { $0.path.hasSuffix("/server.yaml") }),
-            let reason = machine.validateConfiguration(Array(file.text.utf8))
-        else { return }
+        var text = files.first { $0.path.hasSuffix("/server.yaml") }?.text
+        if inventory.engine.binary != nil {
+            let overrides = try machine.perform { try LocalOverride.all(on: machine) }
+            if overrides.isEmpty { return }
+            try checkEtcdReads(overrides, inventory, forNextStart: forNextStart)
+            // Covey's parser is as strict about types as etcd's.
+            text = text.map(ServerSettings.withoutEtcdOnlySections)
+        }
+        guard let text, let reason = machine.validateConfiguration(Array(text.utf8)) else { return }
         throw AgentError(
             .refused,
             "the server on \(machine.name) would not start with its settings: \(reason). Correct the files in "
@@ -181,8 +165,8 @@ package struct MemberFiles {
     }
 
     /// etcd ignores unknown keys without a word, which would lift a restriction to certain certificates.
-    private func checkEtcdReadsOverrides(_ inventory: Inventory, forNextStart: Bool) throws(AgentError) {
-        for setting in try machine.perform({ try localSettings() }) {
+    private func checkEtcdReads(_ overrides: [LocalOverride], _ inventory: Inventory, forNextStart: Bool) throws(AgentError) {
+        for setting in overrides {
             let ignored = "etcd would ignore \(setting.key) in \(machine.displayPath(setting.file)) on \(machine.name)"
             if setting.section.isEmpty, let (section, key) = LocalOverride.sectionAndKey(of: setting.key) {
                 throw AgentError(.refused, "\(ignored). Write it as `\(section): {\(key): VALUE}`, with names in a list")
@@ -222,5 +206,28 @@ package struct MemberFiles {
     /// The link for the unit, if it exists.
     func unitBinaryPath() -> String? {
         machine.linkTarget(machine.paths.binaryLink).isEmpty ? nil : "/etc/covey/\(machine.cluster)/program"
+    }
+}
+
+extension LocalOverride {
+    /// In the order of the files' names; the last value counts.
+    static func all(on machine: Machine) throws(Refusal) -> [LocalOverride] {
+        let directory = machine.paths.localSettingsDirectory
+        var all: [LocalOverride] = []
+        let names: [String]
+        do throws(SystemError) { names = try machine.disk.namesIfExists(in: directory) } catch {
+            throw Refusal(description: "\(error)")
+        }
+        for name in names where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
+            let path = "\(directory)/\(name)"
+            let bytes: [UInt8]
+            do throws(SystemError) { bytes = try machine.disk.read(path) } catch { throw Refusal(description: "\(error)") }
+            let root: YAMLNode?
+            do throws(YAMLError) { root = try YAMLNode.parse(bytes) } catch {
+                throw Refusal(description: "\(path):\(error.line): \(error.problem)")
+            }
+            all += try read(path, root.map { ParsedInventoryNode($0) })
+        }
+        return merge(all)
     }
 }

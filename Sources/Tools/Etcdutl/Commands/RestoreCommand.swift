@@ -27,12 +27,11 @@ enum RestoreCommand {
         // Remove the temporary directory of an interrupted attempt. This fails if another process holds its lock.
         if try CoveyDataDirectory.exists(ours) { try remove(ours) }
         try restore(invocation, to: ours, wal: nil)
-        try forgetVersions(of: DataDirectory(ours, wal: nil))
         try ExportCommand.exportDirectory(try CoveyDataDirectory(ours), to: target, wal: invocation.path("wal-dir"), invocation.console)
         try remove(ours)
     }
 
-    /// An etcd refuses the data of a later release, although keys, leases and users are stored alike. A new cluster has no version
+    /// A server refuses the data of a later release, although keys, leases and users are stored alike. A new cluster has no version
     /// until its members have agreed on one.
     private static func forgetVersions(of directory: DataDirectory) throws(ToolError) {
         let store = try CoveyDataDirectory.open(directory.store)
@@ -83,6 +82,9 @@ enum RestoreCommand {
             let file = try BoltFile(path)
             try check(file, skipsHash: values.bool("skip-hash-check"), invocation.console)
             try fillStore(site, file, founding, invocation.console)
+        }
+        if ["for-etcd", "drop-cluster-version"].contains(where: { values.option($0) != nil && values.bool($0) }) {
+            try forgetVersions(of: site.data)
         }
         for member in founders.members {
             invocation.console.info(
