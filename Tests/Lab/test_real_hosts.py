@@ -1,5 +1,6 @@
 """Late disks, hardened hosts, virtual machines and starved hosts (ADR 54). Each drill begins with bare hosts."""
 
+import pathlib
 import re
 import shutil
 import subprocess
@@ -11,6 +12,7 @@ from drills.fleet import AGENT
 from drills.shell import leftovers
 from drills.site import ANY_STATUS, sh
 from drills.suites import SITE, runs_on
+from harness import ROOT
 from systemdlab.processes import until
 
 pytestmark = [runs_on(SITE), pytest.mark.qualify("drills-real-hosts")]
@@ -162,6 +164,13 @@ def test_an_existing_account_with_a_shared_primary_group(site):
     assert "server.key" in sh(host, "runuser -u covey -g covey -- find -L /etc/covey -name '*.key' -readable || true")
     assert sh(host, "find -L /etc/covey /var/lib/covey* -group users -perm /g+rwx") == ""
     site.expect_intact()
+
+
+def test_needrestart_leaves_the_members_alone_as_with_the_package(site):
+    site.describe()
+    site.create()
+    packaged = pathlib.Path(ROOT, "Units/package/needrestart/covey.conf").read_text()
+    assert sh(site.hosts[0], "cat /etc/needrestart/conf.d/covey.conf") == packaged
 
 
 def test_an_account_that_appears_late_or_changes(site):

@@ -132,4 +132,5 @@ def inline_code(text, prefix):
 def leftovers(host):
     """The files and units that an installation has left on a host, without data and logs."""
     patterns = "/opt/covey /usr/bin/covey /usr/bin/.covey* /usr/lib/*/covey* /usr/lib/systemd/*/covey* /etc/covey/* /etc/systemd/system/covey*"
+    patterns += " /etc/needrestart/conf.d/covey*"
     return host.text("sh", "-c", f"ls -d {patterns} /etc/systemd/system/*/covey* /etc/tmpfiles.d/covey* 2>/dev/null; true").split()

@@ -18,8 +18,17 @@ enum HostInstallation {
     /// journald reads catalogs only below /usr.
     private static func supportFiles(_ layout: InstallationLayout) -> [RenderedFile] {
         let catalog = RenderedFile(path: "/usr/lib/systemd/catalog/covey.catalog", text: JournalMessage.catalog)
-        return layout.files + (layout == .system ? [catalog] : [])
+        return layout.files + [needrestartException] + (layout == .system ? [catalog] : [])
     }
+
+    /// The same as the Debian package's, so that dpkg takes it over without asking. needrestart may be installed later.
+    private static let needrestartException = RenderedFile(path: "/etc/needrestart/conf.d/covey.conf", text: needrestartSettings)
+    private static let needrestartSettings = #"""
+        # After an upgrade of a library, needrestart restarts every service that uses the old one, on all hosts at once.
+        # Members may only be restarted one after the other: covey doctor reports when this is needed, and covey restart does it.
+        $nrconf{override_rc}->{qr(^covey-server\@)} = 0;
+
+        """#
 
     private static func chooseLayout() throws -> InstallationLayout {
         let mount = try MountTable(reading: "/proc/self/mountinfo").mount(of: InstallationLayout.system.binaryDirectory)
