@@ -13,7 +13,8 @@ BUILD_PACKAGES := libnghttp2-dev liblmdb-dev libssl-dev libsystemd-dev libyaml-d
 	pkg-config binutils
 # The toolchain's archive brings neither its own libraries nor the C and C++ runtimes' headers.
 TOOLCHAIN_PACKAGES := g++ git libncurses6 libsqlite3-0 libxml2-dev
-TEST_PACKAGES := protobuf-compiler etcd-server etcd-client nghttp2-client curl python3-venv python3-markdown openssl iproute2 dpkg-dev
+TEST_PACKAGES := protobuf-compiler etcd-server etcd-client nghttp2-client curl python3-venv python3-markdown openssl iproute2 dpkg-dev \
+	procps
 # For `make test` and `make qualify` only: the lab of systemd hosts, and the tools that drills and third-party clients use.
 LAB_PACKAGES := systemd-container mmdebstrap squashfs-tools e2fsprogs mount util-linux nftables strace lintian openssh-client \
 	gnutls-bin
