@@ -428,6 +428,19 @@ def test_a_restriction_that_etcd_would_ignore_is_refused(env, directory, kind):
         assert "allowed-cn" in (cluster.n1.configuration / "server.yaml").read_text()
 
 
+@pytest.mark.qualify("etcd36")
+def test_an_installed_etcd_that_cannot_join_is_not_started(env, directory):
+    env.require("etcd36")
+    binary = os.path.join(directory, "etcd")
+    shutil.copy(env.commands["etcd34"][0], binary)
+    operator = Deployment(env, directory, server="{binary: %s, engine: etcd}" % binary).bootstrap().operator
+    os.remove(binary)
+    shutil.copy(env.commands["etcd36"][0], binary)
+    for command in (("member", "replace", "n2", "n4"), ("member", "rebuild", "n2"), ("certs", "rotate-ca", "client")):
+        assert "cannot work with the members that run 3.4" in operator.covey(*command, "--yes", code=(3, 4)).output
+        assert operator.status()["votersHealthy"] == 3
+
+
 @pytest.mark.qualify("operations")
 def test_a_migration_that_could_exceed_the_quota_is_refused(env, directory):
     cluster = Deployment(env, directory, voters=1, tls=NO_TLS, server=server_setting(env, "etcd35"))

@@ -176,6 +176,7 @@ package struct MemberRestarter: Sendable {
 
     /// `release`: nil keeps the selected release, and `.some(nil)` selects the host's own etcd binary.
     func restart(_ name: String, activating release: String??) async throws(OperationError) {
+        if release == nil { try await operation.coordinator.checkInstalledEtcdFits(on: [name], operation.inventory) }
         try await prepareToStop(name)
         let before = await operation.unit(of: name)?.mainProcess ?? 0
         if let release {

@@ -54,7 +54,9 @@ package struct UpgradeProcedure: Procedure {
             // A member whose canary period was interrupted completes it before the next one is touched.
             .unlisted { if let last = changed.last { try await restarter.resumeCanary(last, for: changed.count > 1 ? soak : canary) } },
             .unlisted {
-                guard !behind.isEmpty else { return operation.console.log("every member already runs \(names)") }
+                let restart = Remedy.restart(host: nil).command(file: operation.coordinator.file)
+                let current = names.isEmpty ? "its host's etcd. After installing another one, run: \(restart)" : names
+                guard !behind.isEmpty else { return operation.console.log("every member already runs \(current)") }
                 try await restarter.roll(behind, into: .staged(releases, canary: changed.isEmpty ? canary : soak))
             },
             .unlisted {

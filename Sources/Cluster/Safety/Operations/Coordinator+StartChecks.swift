@@ -64,6 +64,26 @@ extension Coordinator {
                 "Find the other process there (ss -ltnp), or choose other ports. To manage a running etcd cluster, use \(Remedy.adopt).")
         }
         if !lines.isEmpty { throw OperationError(.refused, text: lines.joined(separator: "\n")) }
+        if !onlyAddresses { try await checkInstalledEtcdFits(on: names, inventory) }
+    }
+
+    /// A package upgrade changes the etcd that a host starts next. One that skips a minor version can crash all other members.
+    func checkInstalledEtcdFits(on names: [String], _ inventory: Inventory) async throws(OperationError) {
+        guard let binary = inventory.installedBinary, !names.isEmpty, reader.record?.activeMembership != nil else { return }
+        let running = await reader.probeMembers().members.compactMapValues { $0.facts?.version }
+        let cluster = await agents.clusterVersion(running.keys.sorted())
+        for name in names {
+            let installed = try await agents.describe(name, binary: binary, environment.runtime).facts.engineVersion
+            // The checks of the host explain a missing binary.
+            if installed.isEmpty { continue }
+            for version in Set(running.values).sorted()
+            where EtcdUpgradeCheck(from: [name: version], to: [name: installed], cluster: cluster).obstacle != nil {
+                throw OperationError(
+                    .refused,
+                    text: "ENGINE: \(name) would start etcd \(installed), which cannot work with the members that run \(version).\n"
+                        + "Install \(version) on all hosts. To upgrade the cluster afterwards, see docs/how-to/manage-upstream-etcd.md")
+            }
+        }
     }
 }
 
