@@ -261,6 +261,12 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(AdoptionDraft("main", members).remarks.contains { $0.hasPrefix("kv1 also has") } == isReported)
     }
 
+    @Test func `a separate port for HTTP is refused`() {
+        var members = Self.three
+        members[0].process?.arguments = ["--listen-client-http-urls=https://10.0.0.1:2382"]
+        #expect(AdoptionDraft("main", members).refusals.map { $0.hasPrefix("kv1 has --listen-client-http-urls") } == [true])
+    }
+
     @Test func `a flag that an inventory cannot express is reported`() {
         var members = Self.three
         members[0].process?.arguments = ["--cipher-suites=TLS_AES_128_GCM_SHA256"]

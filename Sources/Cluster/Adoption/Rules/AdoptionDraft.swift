@@ -255,7 +255,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         "auto-compaction-retention", "pre-vote", "watch-progress-notify-interval", "experimental-watch-progress-notify-interval", "logger",
         "log-level", "log-outputs", "log-package-levels", "debug", "unsupported-arch", "initial-corrupt-check",
         "experimental-initial-corrupt-check",
-        "corrupt-check-time", "experimental-corrupt-check-time", "enable-v2", "image-tag",
+        "corrupt-check-time", "experimental-corrupt-check-time", "enable-v2", "listen-client-http-urls", "image-tag",
     ]
 
     /// Flags that need a remark unless they have the value with which Covey starts a member.
@@ -269,6 +269,11 @@ package struct AdoptionDraft: Sendable, Equatable {
             refusals.append(
                 "\(member.name) has --\(flag), and Covey would accept the certificates in that list again. Remove the flag once they have "
                     + "expired, or their CA is replaced")
+        }
+        if member.settings["listen-client-http-urls", default: ""] != "" {
+            refusals.append(
+                "\(member.name) has --listen-client-http-urls, but the agents read /metrics and /version from the client port. Move its "
+                    + "HTTP clients to that port, and remove the flag")
         }
         if member.isOn("enable-v2") {
             refusals.append(
