@@ -419,10 +419,12 @@ def test_a_restriction_that_etcd_would_ignore_is_refused(env, directory, kind):
     overrides.write_text("grpc-keepalive-min-time: 1s\n")
     assert "would not start" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
     overrides.write_text("peer-cert-allowed-cn: n1\n")
-    assert "peer-transport-security: {allowed-cn: VALUE}" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
+    assert "peer-transport-security: {allowed-cn: [NAME" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
+    overrides.write_text("peer-transport-security: {allowed-cn: n1}\n")
+    assert "etcd needs a list" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
     overrides.write_text("peer-transport-security: {allowed-cn: [n1]}\n")
     if kind == "etcd34":
-        assert "Upgrade to etcd 3.5.14" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
+        assert "Upgrade to etcd 3.5.15" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
     else:
         cluster.operator.covey("apply", "--yes", "--soak", "0s")
         assert "allowed-cn" in (cluster.n1.configuration / "server.yaml").read_text()

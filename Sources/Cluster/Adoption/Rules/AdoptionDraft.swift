@@ -282,7 +282,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         }
         guard !others.isEmpty else { return }
         let forms = others.compactMap { flag in
-            LocalOverride.sectionAndKey(of: flag).map { ". Write --\(flag) there as `\($0.section): {\($0.key): VALUE}`" }
+            LocalOverride.sectionForm(of: flag).map { ". Write --\(flag) there as `\($0)`" }
         }
         remarks.append(
             "\(member.name) also has \(others.map { "--" + $0 }.joined(separator: ", ")). These flags apply only under its current "

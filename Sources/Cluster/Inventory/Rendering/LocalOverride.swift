@@ -15,14 +15,13 @@ package struct LocalOverride: Sendable, Equatable {
         package init(description: String) { self.description = description }
     }
 
-    /// The section and key with which etcd's configuration file expresses a flag; nil if the flag's name is a key of its own. Covey's
-    /// server accepts both forms.
-    package static func sectionAndKey(of flag: String) -> (section: String, key: String)? {
+    /// How etcd's configuration file expresses a flag; nil if the flag's name is a key of its own. Covey's server accepts both forms.
+    package static func sectionForm(of flag: String) -> String? {
         let sections = [("peer-", "peer-transport-security"), ("client-", "client-transport-security")]
         guard let (prefix, section) = sections.first(where: { flag.hasPrefix($0.0) }) else { return nil }
         let name = flag.dropFirst(prefix.count)
-        if name.hasPrefix("cert-allowed-") { return (section, String(name.dropFirst("cert-".count))) }
-        return name == "skip-client-san-verification" ? (section, String(name)) : nil
+        if name.hasPrefix("cert-allowed-") { return "\(section): {\(name.dropFirst("cert-".count)): [NAME, NAME]}" }
+        return name == "skip-client-san-verification" ? "\(section): {\(name): true}" : nil
     }
 
     /// Reads the settings of one parsed file. `name` is the file's name, for error messages.

@@ -154,7 +154,7 @@ package struct MemberFiles {
             let overrides = try machine.perform { try LocalOverride.all(on: machine) }
             if overrides.isEmpty { return }
             try checkEtcdReads(overrides, inventory, forNextStart: forNextStart)
-            // Covey's parser is as strict about types as etcd's.
+            // Otherwise, Covey's parser is as strict about types as etcd's.
             text = text.map(ServerSettings.withoutEtcdOnlySections)
         }
         guard let text, let reason = machine.validateConfiguration(Array(text.utf8)) else { return }
@@ -168,13 +168,16 @@ package struct MemberFiles {
     private func checkEtcdReads(_ overrides: [LocalOverride], _ inventory: Inventory, forNextStart: Bool) throws(AgentError) {
         for setting in overrides {
             let ignored = "etcd would ignore \(setting.key) in \(machine.displayPath(setting.file)) on \(machine.name)"
-            if setting.section.isEmpty, let (section, key) = LocalOverride.sectionAndKey(of: setting.key) {
-                throw AgentError(.refused, "\(ignored). Write it as `\(section): {\(key): VALUE}`, with names in a list")
+            if setting.section.isEmpty, let form = LocalOverride.sectionForm(of: setting.key) {
+                throw AgentError(.refused, "\(ignored). Write it as `\(form)`")
+            }
+            if setting.key.hasPrefix("allowed-"), !setting.yaml.hasPrefix("[") {
+                throw AgentError(.refused, "etcd needs a list for \(setting.key) in \(machine.displayPath(setting.file)): [NAME]")
             }
             // An adopted unit does not use the overrides, which may be meant for a migration.
             guard forNextStart, setting.key.hasPrefix("allowed-"), inventory.adoptedUnit(of: machine.name) == nil else { continue }
-            if let version = ClusterVersion(try nextVersion(inventory)), version < ClusterVersion(3, 5, 14) {
-                throw AgentError(.refused, "\(ignored). Upgrade to etcd 3.5.14 or later, or migrate to Covey")
+            if let version = ClusterVersion(try nextVersion(inventory)), version < ClusterVersion(3, 5, 15) {
+                throw AgentError(.refused, "\(ignored). Upgrade to etcd 3.5.15 or later, or migrate to Covey")
             }
         }
     }
