@@ -173,6 +173,12 @@ def test_needrestart_leaves_the_members_alone_as_with_the_package(site):
     assert sh(site.hosts[0], "cat /etc/needrestart/conf.d/covey.conf") == packaged
 
 
+def test_the_parent_of_the_default_data_directory_is_refused(site):
+    site.describe()
+    site.edit("storage: {", "storage: {dataDir: /var/lib/covey, ")
+    assert "such as the default, /var/lib/covey/main" in site.run("covey apply", status=3)
+
+
 def test_an_account_that_appears_late_or_changes(site):
     site.describe()
     site.add_spare()

@@ -271,6 +271,10 @@ package struct PreflightChecks {
     private func closedDirectories(above directories: [String]) -> [AgentPB.Check] {
         // A server that runs may have access through an ACL.
         guard let owner = machine.serverOwner, !isInUse(directories[0]) else { return [] }
+        if case let shared = machine.paths.root + "/var/lib/covey", directories.contains(shared) {
+            let advice = "use a directory in it, such as the default, \(shared)/\(machine.cluster)"
+            return [check("data.access", .fail, "\(shared) has other files of Covey, and stays root's: \(advice)")]
+        }
         let parents = directories.map { FileSystem.parent(of: $0) }
         let watermarks = FileSystem.parent(of: FileSystem.parent(of: HostFileRenderer.ackWatermarkFile(machine.cluster)))
         var paths: Set<String> = []
