@@ -160,7 +160,11 @@ def test_client_certificates_are_judged_as_by_etcd(env, directory, kind):
 
     for name in ("old", "new", "untrusted"):
         issue(name, None, CA, subject="ca")
-    (files / "trusted.crt").write_text((files / "old.crt").read_text() + (files / "new.crt").read_text())
+    # The members know this one with the same key, but another serial number.
+    issue("extended", None, CA)
+    extended = openssl("x509", "-in", files / "extended.crt", "-signkey", files / "extended.key", "-set_serial", 7, "-days", 3)
+    issue("impostor", None, CA, subject="extended")
+    (files / "trusted.crt").write_text((files / "old.crt").read_text() + (files / "new.crt").read_text() + extended)
     issue("server", "new", "subjectAltName=IP:127.0.0.1\n")
     url, peer = ("https://127.0.0.1:%d" % port for port in free_ports(2))
     server = Process(
@@ -182,6 +186,9 @@ def test_client_certificates_are_judged_as_by_etcd(env, directory, kind):
             ("new", "extendedKeyUsage=serverAuth\nkeyUsage=keyEncipherment\n", False),
             ("untrusted", CLIENT + "keyUsage=keyEncipherment\n", False),
             ("old", unidentified, True), ("new", unidentified, True), ("untrusted", unidentified, False),
+            ("extended", CLIENT + "authorityKeyIdentifier=keyid,issuer:always\n", True),
+            ("extended", "extendedKeyUsage=serverAuth\nauthorityKeyIdentifier=keyid,issuer:always\n", False),
+            ("impostor", CLIENT + "authorityKeyIdentifier=keyid,issuer:always\n", False),
             # Covey is stricter here, because its hosts have intermediate CAs.
             ("new", CA, kind != "covey")]:
         issue("client", issuer, extensions)

@@ -27,25 +27,17 @@ enum GoVerificationRules {
         return 1
     }
 
-    /// Like `X509_verify_cert`. If a leaf does not identify its issuer's key, OpenSSL tries only the first trusted CA of that name, which
-    /// is the wrong one for half of the clients while a CA is replaced by its namesake.
-    static func verifyWithSigningCA(_ context: OpaquePointer) -> Int32 {
-        guard let leaf = unsafe X509_STORE_CTX_get0_cert(context), unsafe X509_get0_authority_key_id(leaf) == nil,
-            let namesakes = unsafe X509_STORE_CTX_get1_certs(context, X509_get_issuer_name(leaf))
-        else { return unsafe X509_verify_cert(context) }
-        let signers = unsafe covey_certificates_new()
-        defer {
-            unsafe covey_certificates_free(signers)
-            unsafe covey_certificates_release(namesakes)
+    /// Whether Go would try this trusted CA as the leaf's issuer, while OpenSSL might not. It has the right name, and is one of `count`.
+    static func isOverlooked(_ issuer: OpaquePointer, among count: Int32, asIssuerOf leaf: OpaquePointer) -> Bool {
+        switch unsafe X509_check_issued(issuer, leaf) {
+        // For Go, the leaf's authority key identifier is only a hint. It no longer fits once the CA was extended with the same key.
+        case X509_V_ERR_AKID_SKID_MISMATCH, X509_V_ERR_AKID_ISSUER_SERIAL_MISMATCH: return true
+        case X509_V_OK:
+            // Without an identifier, OpenSSL tries only the first CA of a name, and takes a leaf with that name for self-signed.
+            let isSelfIssued = unsafe X509_NAME_cmp(X509_get_subject_name(leaf), X509_get_issuer_name(leaf)) == 0
+            let hasIdentifier = unsafe X509_get0_authority_key_id(leaf) != nil
+            return isSelfIssued || count > 1 && !hasIdentifier
+        default: return false
         }
-        let count = unsafe covey_certificates_count(namesakes)
-        for index in 0..<count where count > 1 {
-            guard let issuer = unsafe covey_certificates_at(namesakes, index) else { continue }
-            if unsafe X509_verify(leaf, X509_get0_pubkey(issuer)) == 1 { _ = unsafe covey_certificates_push(signers, issuer) }
-        }
-        // A signature mismatch must not stay in the queue, where it would look like an error of the TLS session.
-        ERR_clear_error()
-        if unsafe covey_certificates_count(signers) > 0 { unsafe X509_STORE_CTX_set0_trusted_stack(context, signers) }
-        return unsafe X509_verify_cert(context)
     }
 }
