@@ -418,6 +418,9 @@ def test_a_restriction_that_etcd_would_ignore_is_refused(env, directory, kind):
     overrides.parent.mkdir(exist_ok=True)
     overrides.write_text("grpc-keepalive-min-time: 1s\n")
     assert "would not start" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
+    if cluster.operator.covey("restart", "--yes", code=(1, 3, 4)).code == 4:
+        cluster.operator.covey("op", "abort", "--yes")
+    assert "keepalive" not in (cluster.n1.configuration / "server.yaml").read_text()
     overrides.write_text("peer-cert-allowed-cn: n1\n")
     assert "peer-transport-security: {allowed-cn: [NAME" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
     overrides.write_text("peer-transport-security: {allowed-cn: n1}\n")
@@ -459,6 +462,9 @@ def test_a_migration_that_could_exceed_the_quota_is_refused(env, directory):
     operator.covey("apply", "--yes", "--soak", "0s")
     operator.covey("migrate", "--to", "covey", "--yes", "--soak", "0s")
     operator.ctl("put", "still", "writable")
+    operator.configure(storage="{maxFsyncP99: 1s, quota: 100MiB}")
+    operator.covey("apply", "--yes", "--soak", "0s")
+    assert "QUOTA" in operator.covey("migrate", "--to", "etcd", "--yes", code=3).output
 
 
 @pytest.mark.thorough

@@ -57,9 +57,9 @@ package struct EngineMigration: Procedure {
         if engine == "covey", !isResuming {
             let check = EngineMigrationCheck.toCovey(await coordinator.agents.clusterVersion(voters))
             if let obstacle = check.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
-            try Self.checkQuota(of: target.inventory, view, file: coordinator.file)
             if check.isIrreversible { proposal.impact.losses.append(.leaveEtcd34) }
         }
+        if !isResuming { try Self.checkQuota(of: target.inventory, view, file: coordinator.file) }
         // The settings of a unit that does not run cannot be inspected.
         let returning = voters.filter { target.inventory.adoptedUnit(of: $0) != nil && view.agents[$0]?.engine == "covey" }
         if !isResuming, !returning.isEmpty {
@@ -73,19 +73,19 @@ package struct EngineMigration: Procedure {
         return proposal
     }
 
-    /// Covey's store gives a large value whole pages, so the same data can count twice as much as in etcd. A single member beyond the
-    /// quota would make the whole cluster refuse writes.
+    /// Each engine rounds some values up to whole pages, so the same data can count twice as much in the other. A single member beyond
+    /// the quota would make the whole cluster refuse writes.
     package static func checkQuota(of inventory: Inventory, _ view: ClusterView, file: String) throws(OperationError) {
         let voters = inventory.voters.map(\.name)
         // A migration that has begun must be able to end.
-        guard inventory.engine == .covey, !voters.contains(where: { view.agents[$0]?.engine == "covey" }),
+        guard !voters.contains(where: { view.agents[$0]?.engine == inventory.engine.name }),
             let used = voters.compactMap({ view.members[$0]?.facts?.storeBytesInUse.bounded }).max(), 2 * used > inventory.quotaBytes
         else { return }
         let mebibytes = used >> 20
         let isAdopted = view.record?.inventory.inventory.voters.contains { $0.unit != nil } == true
         throw OperationError(
             .refused,
-            text: "QUOTA: etcd uses \(mebibytes) MiB, and Covey may count up to twice as much, which exceeds the quota of "
+            text: "QUOTA: the store has \(mebibytes) MiB, and the other engine may count up to twice as much, which exceeds the quota of "
                 + "\(inventory.quotaBytes >> 20) MiB.\nFirst raise spec.storage.quota to \(3 * mebibytes)MiB or more"
                 + (isAdopted ? ", and --quota-backend-bytes in the members' units to the same" : "")
                 + ", and run: \(Remedy.apply.command(file: file))")

@@ -193,8 +193,9 @@ package struct MemberFiles {
     /// Updates the files that depend on the active release: the unit's binary path, and etcd's setting names. Does nothing before the
     /// first rendering.
     package func renderForRelease() throws(AgentError) {
-        if machine.renderedInventory?.engine.binary != nil {
+        if let inventory = machine.renderedInventory, inventory.engine.binary != nil {
             let files = try desiredFiles(forNextStart: true)
+            try checkSettings(inventory, files, forNextStart: true)
             server.recordRunningSettings(try machine.unit(), files)
             for file in files where file.path.hasSuffix("/server.yaml") && machine.disk.mayExist(file.path) { _ = try writeIfChanged(file) }
         }
