@@ -33,6 +33,7 @@ private let allowedTexts: [(texts: [String], paths: [String])] = [
     // Standard terms of X.509, names in OpenSSL and kubeconfig files, and Go's error message.
     (["certificate authorit", "Certificate authorit", "CertificateAuthority", "CERTIFICATE AUTHORITY"], [""]),
     (["NID_authority_key_identifier", "authorityKeyIdentifier", "certificate-authority", "signed by unknown authority"], [""]),
+    (["X509_get0_authority_key_id"], [""]),
     // The host and port of a URL, as HTTP names them.
     ([":authority", "origin.authority", "settings.authority"], [""]),
     (["authority"], ["Sources/Net/", "Sources/Client/Transport/", "Tests/Unit/Transport/"]),

@@ -30,7 +30,7 @@ enum GoVerificationRules {
     /// Whether Go would try this trusted CA as the leaf's issuer, while OpenSSL might not. It has the right name, and is one of `count`.
     static func isOverlooked(_ issuer: OpaquePointer, among count: Int32, asIssuerOf leaf: OpaquePointer) -> Bool {
         switch unsafe X509_check_issued(issuer, leaf) {
-        // For Go, the leaf's authority key identifier is only a hint. It no longer fits once the CA was extended with the same key.
+        // For Go, the leaf's authorityKeyIdentifier is only a hint. It no longer fits once the CA was extended with the same key.
         case X509_V_ERR_AKID_SKID_MISMATCH, X509_V_ERR_AKID_ISSUER_SERIAL_MISMATCH: return true
         case X509_V_OK:
             // Without an identifier, OpenSSL tries only the first CA of a name, and takes a leaf with that name for self-signed.

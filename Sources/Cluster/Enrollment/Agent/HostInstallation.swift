@@ -25,7 +25,7 @@ enum HostInstallation {
     private static let needrestartException = RenderedFile(path: "/etc/needrestart/conf.d/covey.conf", text: needrestartSettings)
     private static let needrestartSettings = #"""
         # After an upgrade of a library, needrestart restarts every service that uses the old one, on all hosts at once.
-        # Members may only be restarted one after the other: covey doctor reports when this is needed, and covey restart does it.
+        # Members may only be restarted one after the other: `covey doctor` reports when this is needed, and `covey restart` does it.
         $nrconf{override_rc}->{qr(^covey-server\@)} = 0;
 
         """#
