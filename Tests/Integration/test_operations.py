@@ -447,6 +447,19 @@ def test_an_installed_etcd_that_cannot_join_is_not_started(env, directory):
 
 
 @pytest.mark.qualify("operations")
+def test_a_restart_completes_an_upgrade_of_etcd_that_a_reboot_has_begun(env, directory):
+    binary = os.path.join(directory, "etcd")
+    shutil.copy(env.commands["etcd34"][0], binary)
+    cluster = Deployment(env, directory, server="{binary: %s, engine: etcd}" % binary).bootstrap()
+    os.remove(binary)
+    shutil.copy(env.commands["etcd35"][0], binary)
+    cluster.n2.start()
+    until(lambda: cluster.operator.status()["votersHealthy"] == 3, "the member does not rejoin")
+    cluster.operator.covey("restart", "--yes", "--soak", "0s")
+    assert "3.4." not in cluster.operator.ctl("endpoint", "status").stdout
+
+
+@pytest.mark.qualify("operations")
 def test_a_migration_that_could_exceed_the_quota_is_refused(env, directory):
     cluster = Deployment(env, directory, voters=1, tls=NO_TLS, server=server_setting(env, "etcd35"))
     operator = cluster.bootstrap().operator

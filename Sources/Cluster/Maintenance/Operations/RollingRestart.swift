@@ -30,7 +30,10 @@ package struct RollingRestart: Procedure {
         let (current, hosts) = (view.record?.inventory.inventory ?? coordinator.inventory, only.map { [$0] } ?? voters)
         try current.refuseToStop(hosts)
         try coordinator.checking { try view.checkEngine(of: current, on: hosts) }
-        return Proposal(impact: try await coordinator.checkRestart(view, overrides: options.overrides, only: only, isResuming: isResuming))
+        // A restart is what completes the upgrade of an installed etcd, which a reboot of one host may have begun.
+        let impact = try await coordinator.checkRestart(
+            view, overrides: options.overrides, only: only, allowsMixedServers: current.installedBinary != nil, isResuming: isResuming)
+        return Proposal(impact: impact)
     }
 
     package func phases(_ operation: OpenOperation) -> [Phase] {

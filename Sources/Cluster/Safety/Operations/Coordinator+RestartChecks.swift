@@ -8,11 +8,12 @@ extension Coordinator {
     /// Runs the safety checks of an operation that restarts members, and returns its impact. `inventory` defaults to the one in effect.
     package func checkRestart(
         _ view: ClusterView, inventory: Inventory? = nil, checks: [SafetyCheck] = SafetyCheck.rolling, overrides: SafetyCheckOverrides,
-        only: String? = nil, isResuming: Bool
+        only: String? = nil, allowsMixedServers: Bool = false, isResuming: Bool
     ) async throws(OperationError) -> Impact {
         let ledger = try checking { try view.activeMembership() }
         let inventory = inventory ?? view.record?.inventory.inventory ?? self.inventory
-        let context = SafetyCheckContext(inventory: inventory, ledger: ledger, restarting: only, isResuming: isResuming, checks: checks)
+        var context = SafetyCheckContext(inventory: inventory, ledger: ledger, restarting: only, isResuming: isResuming, checks: checks)
+        if allowsMixedServers { context.allowsMixedServers = true }
         try await SafetyChecker(self).run(context, overrides, view)
         var impact = Impact.restarting(among: ledger.voters.count)
         let ids = ledger.voters.map(\.memberID)
