@@ -3,8 +3,11 @@
 Each client connects to a host's address, verifies the certificate for `name`, and raises an exception unless a request is served.
 """
 
+import contextlib
+import http.client
 import os
 import pathlib
+import ssl
 import subprocess
 
 import grpc
@@ -151,10 +154,10 @@ CLIENT = "extendedKeyUsage=serverAuth,clientAuth\n"
 def test_client_certificates_are_judged_as_by_etcd(env, directory, kind):
     files = pathlib.Path(directory)
 
-    def issue(name, issuer, extensions, subject=None):
+    def issue(name, issuer, extensions, subject=None, bits=2048):
         (files / "extensions").write_text(extensions)
         key, request = files / (name + ".key"), files / "request"
-        openssl("req", "-new", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-subj", "/CN=" + (subject or name), "-out", request)
+        openssl("req", "-new", "-newkey", f"rsa:{bits}", "-nodes", "-keyout", key, "-subj", "/CN=" + (subject or name), "-out", request)
         signer = ["-CA", files / (issuer + ".crt"), "-CAkey", files / (issuer + ".key")] if issuer else ["-signkey", key]
         openssl("x509", "-req", "-in", request, "-days", 2, *signer, "-extfile", files / "extensions", "-out", files / (name + ".crt"))
 
@@ -174,8 +177,17 @@ def test_client_certificates_are_judged_as_by_etcd(env, directory, kind):
     cleanup.defer(server.kill)
 
     def is_served(name):
-        command = ["curl", "--silent", "--insecure", "--cert", files / (name + ".crt"), "--key", files / (name + ".key"), url + "/version"]
-        return "etcdserver" in subprocess.run(command, capture_output=True, text=True, timeout=120).stdout
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        # Only the server is to judge the certificate.
+        context.set_ciphers("DEFAULT@SECLEVEL=0")
+        context.load_cert_chain(files / (name + ".crt"), files / (name + ".key"))
+        with contextlib.closing(http.client.HTTPSConnection(url.removeprefix("https://"), timeout=120, context=context)) as connection:
+            try:
+                connection.request("GET", "/version")
+                return b"etcdserver" in connection.getresponse().read()
+            except (ssl.SSLError, ConnectionError):
+                return False
     until(lambda: is_served("server"), "the server does not start")
 
     unidentified = CLIENT + "authorityKeyIdentifier=none\n"
@@ -193,3 +205,18 @@ def test_client_certificates_are_judged_as_by_etcd(env, directory, kind):
             ("new", CA, kind != "covey")]:
         issue("client", issuer, extensions)
         assert is_served("client") == expected, (issuer, extensions)
+    issue("client", "new", CLIENT, bits=1024)
+    assert is_served("client")
+
+    constrained, outdated = CA + "nameConstraints=critical,permitted;DNS:a.test\n", CLIENT + "2.5.29.35=DER:30068004deadbeef\n"
+    for issuer, intermediate, extensions, expected in [
+            ("new", CA + "extendedKeyUsage=anyExtendedKeyUsage\n", CLIENT, True),
+            ("new", CA + "extendedKeyUsage=serverAuth\n", CLIENT, False),
+            ("new", "basicConstraints=CA:FALSE\nextendedKeyUsage=anyExtendedKeyUsage\n", CLIENT, False),
+            ("new", constrained, CLIENT, True), ("new", constrained, outdated, True),
+            ("new", constrained, outdated + "subjectAltName=DNS:b.test\n", False),
+            ("untrusted", CA, outdated, False)]:
+        issue("intermediate", issuer, intermediate)
+        issue("client", "intermediate", extensions, subject="john.doe")
+        (files / "client.crt").write_text((files / "client.crt").read_text() + (files / "intermediate.crt").read_text())
+        assert is_served("client") == expected, (issuer, intermediate, extensions)

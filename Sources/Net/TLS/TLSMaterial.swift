@@ -84,8 +84,7 @@ import Primitives
                 if configuration.role == .server { unsafe SSL_CTX_add_client_CA(context, ca.pointer) }
             }
         }
-        // As in Go, every certificate in the bundle is trusted, even if it is not a root.
-        unsafe X509_STORE_set_flags(store, UInt(X509_V_FLAG_PARTIAL_CHAIN))
+        unsafe GoVerificationRules.apply(to: store)
         return all
     }
 

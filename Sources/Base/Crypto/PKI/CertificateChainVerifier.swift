@@ -35,6 +35,7 @@ package enum CertificateChainVerifier {
             unsafe covey_certificates_free(between)
             withExtendedLifetime((chain, trusted)) {}
         }
+        unsafe GoVerificationRules.apply(to: store)
         for certificate in trusted { unsafe X509_STORE_add_cert(store, certificate.pointer) }
         for certificate in chain.dropFirst() { _ = unsafe covey_certificates_push(between, certificate.pointer) }
         guard unsafe X509_STORE_CTX_init(context, store, leaf.pointer, between) == 1 else { return OpenSSLErrorQueue.take() }
@@ -45,8 +46,6 @@ package enum CertificateChainVerifier {
             unsafe X509_VERIFY_PARAM_set_flags(rules, UInt(X509_V_FLAG_NO_CHECK_TIME))
         }
         unsafe X509_VERIFY_PARAM_set_purpose(rules, purpose)
-        // Trust every certificate in the bundle, even one that is not a root, as the TLS handshake does.
-        unsafe X509_VERIFY_PARAM_set_flags(rules, UInt(X509_V_FLAG_PARTIAL_CHAIN))
         guard unsafe SelfIssuedCertificateVerifier.verify(context, purpose: purpose) != 1 else { return nil }
         let code = unsafe X509_STORE_CTX_get_error(context)
         return unsafe String(cString: X509_verify_cert_error_string(Int(code)))

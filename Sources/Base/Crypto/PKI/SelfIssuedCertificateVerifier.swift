@@ -2,14 +2,14 @@
 //
 // Go's tools omit the issuer's key identifier from such certificates, so OpenSSL compares the names and treats them as self-signed. etcd
 // accepts them, so existing clusters have them. This code checks the signature instead: if a trusted CA signed the certificate, the chain
-// may end there. Validity, usage and names are checked as usual. The same goes for other issuers that only Go finds.
+// may end there. Validity, usage and names are checked as usual.
 
 import COpenSSL
 
 package enum SelfIssuedCertificateVerifier {
-    /// Like `X509_verify_cert`, but also accepts a leaf whose CA OpenSSL overlooks. The CA must be allowed to issue for `purpose`.
+    /// Like `X509_verify_cert`, but also accepts a self-issued leaf. Its CA must be allowed to issue for `purpose`.
     package static func verify(_ context: OpaquePointer, purpose: Int32) -> Int32 {
-        unsafe GoVerificationRules.checkOnlyExtendedKeyUsage(context, purpose: purpose)
+        unsafe GoVerificationRules.apply(to: context, purpose: purpose)
         guard let leaf = unsafe X509_STORE_CTX_get0_cert(context), let issuer = unsafe findIssuer(of: leaf, context, purpose) else {
             return unsafe X509_verify_cert(context)
         }
@@ -30,20 +30,20 @@ package enum SelfIssuedCertificateVerifier {
         return verdict
     }
 
-    /// Finds an overlooked CA that is trusted, valid now, and has signed the leaf.
+    /// Finds a CA that is trusted, valid now, and has signed a self-issued leaf.
     private static func findIssuer(of leaf: OpaquePointer, _ context: OpaquePointer, _ purpose: Int32) -> Certificate? {
         let name = unsafe X509_get_issuer_name(leaf)
         // A signature mismatch here must not stay in OpenSSL's error queue, where it would look like an error of the TLS session.
         defer { ERR_clear_error() }
-        guard unsafe X509_self_signed(leaf, 1) != 1, unsafe isSignedStrongly(leaf),
+        guard unsafe X509_NAME_cmp(X509_get_subject_name(leaf), name) == 0, unsafe X509_self_signed(leaf, 1) != 1,
+            unsafe isSignedStrongly(leaf),
             let found = unsafe X509_STORE_CTX_get1_certs(context, name)
         else { return nil }
         defer { unsafe covey_certificates_release(found) }
         let rules = unsafe X509_STORE_CTX_get0_param(context)
-        let count = unsafe covey_certificates_count(found)
-        for index in 0..<count {
+        for index in unsafe 0..<covey_certificates_count(found) {
             guard let issuer = unsafe covey_certificates_at(found, index) else { continue }
-            guard unsafe GoVerificationRules.isOverlooked(issuer, among: Int32(count), asIssuerOf: leaf) else { continue }
+            guard unsafe X509_check_issued(issuer, leaf) == X509_V_OK else { continue }
             guard unsafe X509_check_purpose(issuer, purpose, 1) > 0 else { continue }
             // Skip CAs with name constraints: OpenSSL checks those only for a full chain, and here the leaf is verified alone.
             guard unsafe X509_get_ext_by_NID(issuer, NID_name_constraints, -1) < 0 else { continue }
