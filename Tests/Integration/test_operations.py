@@ -480,6 +480,32 @@ def test_a_migration_that_could_exceed_the_quota_is_refused(env, directory):
     assert "QUOTA" in operator.covey("migrate", "--to", "etcd", "--yes", code=3).output
 
 
+@pytest.mark.qualify("operations")
+def test_a_migrated_member_that_refuses_a_client_is_reverted(env, directory):
+    cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
+    operator = cluster.operator
+    # Only etcd takes a CA's own certificate for an identity.
+    client = cluster.n1.intermediate("client")
+    assert all(host.accepts("client", client) for host in cluster.voters)
+
+    def migrated():
+        return [host for host in cluster.voters if (host.data / "member/covey.json").exists()]
+    migration = operator.start("migrate", "--to", "covey", "--yes", "--soak", "10m")
+    migration.wait_for("[ok ] 1/")
+    assert not migrated()[0].accepts("client", client)
+    migration.wait(1)
+    assert "has refused clients that etcd may accept: certificate's extended key usage" in migration.output
+    assert not migrated() and all(host.accepts("client", client) for host in cluster.voters)
+    operator.wait_until_healthy()
+    assert "Nothing to do" in operator.covey("apply")
+
+    migration = operator.start("migrate", "--to", "covey", "--yes", "--soak", "3s", "--override", "CERT", "--reason", "a stray client")
+    migration.wait_for("[ok ] 1/")
+    assert not migrated()[0].accepts("client", client)
+    migration.wait(0)
+    operator.expect_keys()
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["etcd35", *LATER_ETCD])
 def test_etcd_migrates_to_covey_and_back_although_an_agent_crashes(env, directory, kind):

@@ -26,6 +26,7 @@ package struct CoveyMetrics: Sendable {
     package let prefixGrowthBytes: LabelledMetric<Gauge>
     package let clientCertificates: LabelledMetric<Gauge>
     package let clientCertificatesConnected: LabelledMetric<Gauge>
+    package let unverifiedClientsTotal: LabelledMetric<Counter>
 
     /// The label of all metrics that reveal key names. With authentication on, only users who may read all keys can scrape them.
     package static let keyLabel = "prefix"
@@ -84,5 +85,7 @@ package struct CoveyMetrics: Sendable {
             ["ca"])
         clientCertificatesConnected = registry.gauges(
             "covey_client_certificates_connected", "Connected clients that presented a certificate, by issuing CA", ["ca"])
+        unverifiedClientsTotal = registry.counters(
+            "covey_unverified_clients_total", "Client connections refused for the chain or the usage of their certificate", ["reason"])
     }
 }

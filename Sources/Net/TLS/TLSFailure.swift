@@ -50,11 +50,21 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
         case .notTLS: "tls: first record does not look like a TLS handshake"
         case .negotiationFailed(let what): what
         case .noCertificate: "tls: client didn't provide a certificate"
-        case .certificate(let reason): "tls: failed to verify certificate: \(reason)"
+        case .certificate(let reason): Self.certificatePrefix + reason.description
         case .refusedByPeer(let alert): "remote error: tls: \(alert)"
         case .ended: "EOF"
         case .protocol(let text): text
         }
+    }
+
+    private static let certificatePrefix = "tls: failed to verify certificate: "
+
+    /// The reason in a `description`, if it is the chain or the usage of a certificate. etcd might judge only those differently.
+    package static func chainProblem(in text: String) -> String? {
+        guard text.hasPrefix(certificatePrefix) else { return nil }
+        let reason = String(text.dropFirst(certificatePrefix.count))
+        let isDated = [CertificateError.expired, .notYetValid].contains { $0.description == reason }
+        return isDated || reason.hasSuffix(" revoked") || reason.hasPrefix("client certificate authentication failed") ? nil : reason
     }
 
     /// Whether a `description` means that a certificate has expired, either the peer's or (according to its alert) our own.

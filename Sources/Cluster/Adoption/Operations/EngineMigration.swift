@@ -1,5 +1,6 @@
 // `covey migrate`: changes the members from etcd to Covey, or back, one by one. Each keeps its host, identity, log, addresses and
-// certificates; its data is converted in place while its unit is masked, and compared with the others' before the next one is touched.
+// certificates; its data is converted in place while its unit is masked. Before the next one is touched, it must have the others' data,
+// and accept its clients. Otherwise it is reverted.
 
 import Advice
 import AgentProtocol
@@ -118,6 +119,7 @@ package struct EngineMigration: Procedure {
         guard !behind.isEmpty else { return [.unlisted { operation.console.log("all members already run \(wanted)") }] }
         let releases = try await ReleaseDistributor(operation).stage(operation.voters)
         let order = try MemberRestarter(operation).order(behind, view)
+        let isIrreversible = EngineMigrationCheck.toCovey(await operation.agents.clusterVersion(operation.voters)).isIrreversible
         return order.flatMap { name -> [Phase] in
             let what =
                 order.count == 1
@@ -134,10 +136,43 @@ package struct EngineMigration: Procedure {
                     try await revert(name, into: previous, after: error, operation)
                 }
             }
-            return [change]
-                + (name == order.last
-                    ? [] : [.unlisted { try await operation.runtime.pause(operation.environment.soak, before: "the next member") }])
+            let checksClients = mayRevert && wanted == "covey" && !options.overrides.checks.contains(SafetyCheck.certificates.rawValue)
+            let soak = Phase.unlisted { try await operation.runtime.pause(operation.environment.soak, before: "the next member") }
+            guard checksClients else { return [change] + (name == order.last ? [] : [soak]) }
+            let probation = Phase.unlisted {
+                guard let refusal = try await watchClients(of: name, operation) else { return }
+                guard name != order.last || !isIrreversible else {
+                    throw OperationError(.stopped, text: "\(refusal.text)\nThe cluster has left version 3.4, so \(name) is not reverted")
+                }
+                try await revert(name, into: previous, after: refusal, operation)
+            }
+            return [change, probation]
         }
+    }
+
+    /// Waits for the soak time, or until the member refuses a client. Nobody can list the clients' certificates, so nothing tells earlier.
+    private func watchClients(of name: String, _ operation: OpenOperation) async throws(OperationError) -> OperationError? {
+        let end = operation.runtime.deadline(operation.environment.soak)
+        while operation.runtime.monotonic < end {
+            // The counters only rise, so the last reading makes up for one that fails.
+            if let refusal = try? await refusedClients(of: name, operation) { return refusal }
+            try await operation.runtime.pause(.seconds(1), before: "the end of the soak time")
+        }
+        return try await refusedClients(of: name, operation)
+    }
+
+    private func refusedClients(of name: String, _ operation: OpenOperation) async throws(OperationError) -> OperationError? {
+        let page: [UInt8]
+        do throws(OperationError) { page = try await operation.agents.memberPage("/metrics", of: name) } catch {
+            throw OperationError(.stopped, text: "cannot check whether \(name) accepts its clients: \(error.text)", cause: error.cause)
+        }
+        let reasons = MetricsPage(page).starting(with: "covey_unverified_clients_total{").compactMap {
+            $0.split(separator: "\"").dropFirst().first.map { String($0).reported }
+        }
+        guard !reasons.isEmpty else { return nil }
+        return OperationError(
+            text: "\(name) has refused clients that etcd may accept: \(reasons.joined(separator: "; ")). Its journal has their addresses, "
+                + "after \"rejected connection\". Give them new certificates. If etcd refuses them too, add --override CERT --reason TEXT")
     }
 
     /// Always throws, because the migration did not happen.
@@ -151,11 +186,12 @@ package struct EngineMigration: Procedure {
         } catch {
             throw OperationError(.stopped, text: "\(name) does not start with \(otherEngine), either: \(error.text)", cause: error.cause)
         }
+        try await HostSteps(operation).endMigrationIfComplete()
         let (again, back) = (Remedy.migrate(engine: engine), Remedy.migrate(engine: otherEngine))
         throw OperationError(
             text:
-                "\(failure.text)\n\(name) runs \(otherEngine) again. Members that were already migrated stay migrated; "
-                + "the cluster is serving with both engines.\nTo continue: "
+                "\(failure.text)\n\(name) runs \(otherEngine) again. Any members that were migrated before it stay migrated, "
+                + "and the cluster is serving.\nTo continue: "
                 + "\(again.command(file: operation.coordinator.file))   |   to revert all members: "
                 + back.command(file: operation.coordinator.file), cause: .rolledBack)
     }

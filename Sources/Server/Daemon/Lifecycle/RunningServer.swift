@@ -432,6 +432,9 @@ final class RunningServer {
             self?.log(
                 "rejected connection on client endpoint", [("remote-addr", address), ("server-name", name), ("error", reason)], level: .warn
             )
+            if let problem = TLSFailure.chainProblem(in: reason) {
+                self?.metricsCollector?.metrics.covey.unverifiedClientsTotal(problem).increment()
+            }
         }
         let api = ClientAPI(
             member: member, server: server, hasher: hasher, accessLog: accessLog, tracer: tracer, limits: configuration.clientLimits)

@@ -14,7 +14,8 @@ extension Subcommand {
             description: """
                 Migrates the members one by one, the leader last. Each is stopped, has its data converted in place, and is restarted
                 as the same member, with the same addresses and certificates. Its data must match the other members' before the next
-                one is migrated. A member that does not start with the new engine is reverted.
+                one is migrated. A member that does not start with the new engine is reverted, and so is one that refuses a
+                client's certificate during --soak.
                 Members that still run under their own units are first inspected over SSH, as by `covey adopt`.
                 The old data is kept next to the new data. The cluster remembers its engine, so the inventory needs no edit.
                 Exit codes: 0 done, 1 failed and rolled back, 3 refused and nothing changed, 4 stopped midway, 5 locked by another
