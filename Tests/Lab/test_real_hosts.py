@@ -156,6 +156,27 @@ def test_directories_that_were_made_with_umask_077(site):
     site.expect_intact()
 
 
+def test_hardening_that_would_stop_the_next_start_is_reported(site):
+    site.describe()
+    site.create()
+    host = site.hosts[1]
+    for damage in ("chmod 750 /opt", "chmod 700 /var/lib/covey", "mount --bind -o noexec /opt /opt"):
+        sh(host, damage)
+        advice = re.search(r"Run ((chmod|mount) [^\n]*?)(, and|\n)", site.wait_for_status("[unit.access] kv2: its server cannot start"))[1]
+        assert advice in site.run("covey restart", status=3)
+        assert "Nothing to do" not in site.run("covey apply", status=ANY_STATUS)
+        sh(host, advice)
+        site.wait_until_healthy()
+
+    # A supplementary group opens a directory too.
+    sh(host, "groupadd software; chgrp software /opt; chmod 750 /opt")
+    site.wait_for_status("[unit.access]")
+    sh(host, "usermod --append --groups software covey")
+    site.wait_until_healthy()
+    site.run("covey restart kv2")
+    site.expect_intact()
+
+
 def test_an_existing_account_with_a_shared_primary_group(site):
     host = site.hosts[0]
     sh(host, "useradd --gid users covey; useradd --gid users neighbor")

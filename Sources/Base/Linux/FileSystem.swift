@@ -161,6 +161,14 @@ package enum FileSystem {
             isMountedNoexec: status.f_flag & noexec != 0, freeInodes: status.f_files == 0 ? nil : UInt64(status.f_favail))
     }
 
+    package static func hasAccessControlList(_ path: String) throws(SystemError) -> Bool {
+        try withSafePath("getxattr", path) { safe throws(SystemError) in
+            if unsafe getxattr(safe, "system.posix_acl_access", nil, 0) >= 0 { return true }
+            guard errno == ENODATA || errno == ENOTSUP else { throw SystemError("getxattr", path) }
+            return false
+        }
+    }
+
     /// The magic number of the file system's type, as listed in statfs(2).
     package static func volumeType(of path: String) throws(SystemError) -> UInt32 {
         try withSafePath("statfs", path) { safe throws(SystemError) in

@@ -22,4 +22,12 @@ package enum SystemAccount {
         else { return nil }
         return unsafe (user, entry.gr_gid)
     }
+
+    /// All groups that systemd gives the server.
+    package static var serverGroups: [UInt32] {
+        guard let group = server?.group else { return [] }
+        var groups = [gid_t](repeating: 0, count: Int(NGROUPS_MAX))
+        var count = Int32(groups.count)
+        return unsafe getgrouplist("covey", group, &groups, &count) < 0 ? [group] : Array(groups.prefix(Int(count)))
+    }
 }

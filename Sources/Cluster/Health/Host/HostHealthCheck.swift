@@ -15,7 +15,7 @@ protocol HostHealthCheck: SendableMetatype {
 enum HostHealthCheckRegistry {
     static let all: [any HostHealthCheck.Type] = [
         ReadOnlyDiskCheck.self, DiskSpaceCheck.self, MissingDataCheck.self, StoreDamageCheck.self, DataOwnerCheck.self,
-        FencedMemberCheck.self, PortCheck.self, CrashLoopCheck.self, UnitOverrideCheck.self, InstallationCheck.self,
+        FencedMemberCheck.self, PathAccessCheck.self, PortCheck.self, CrashLoopCheck.self, UnitOverrideCheck.self, InstallationCheck.self,
         BackupWorkerCheck.self, BackupHealthCheck.self, CAExpiryCheck.self, AgentIdentityCheck.self, DescriptorCheck.self,
     ]
 }

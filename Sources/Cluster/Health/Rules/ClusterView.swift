@@ -111,10 +111,10 @@ package struct ClusterView: Sendable {
     package func checkStartObstacles(on hosts: [String], among problems: [HealthProblem] = HealthProblem.startObstacles) throws(Refusal) {
         for host in hosts {
             for problem in problems {
-                guard let found = agents[host]?.problems.first(where: { $0.name == problem.rawValue }),
-                    let remedy = problem.remedy(on: host, of: ledger?.cluster ?? "")
-                else { continue }
-                throw Refusal("HOSTS", "\(host): \(found.evidence)", "Repair the host first", remedy)
+                guard let found = agents[host]?.problems.first(where: { $0.name == problem.rawValue }) else { continue }
+                var refusal = Refusal("HOSTS", "\(host): \(found.evidence)", "Repair the host first")
+                refusal.remedies = [problem.remedy(on: host, of: ledger?.cluster ?? "")].compactMap(\.self)
+                throw refusal
             }
         }
     }

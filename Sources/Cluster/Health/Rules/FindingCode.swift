@@ -33,7 +33,7 @@ package struct FindingCode: Sendable, Hashable {
     init(_ problem: HealthProblem) {
         switch problem {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .unitOverride, .portInUse, .installation,
-            .readOnlyDisk, .missingMount, .expiredCertificate, .descriptors:
+            .readOnlyDisk, .missingMount, .expiredCertificate, .descriptors, .closedPath:
             self.init(problem.rawValue, .hostFault)
         case .restarts: self.init(problem.rawValue, .serverState)
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .renewal, .caExpiry, .waiting:

@@ -16,6 +16,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case unreadableFile = "file.unreadable"
     case restarts = "unit.restarts"
     case unitOverride = "unit.override"
+    case closedPath = "unit.access"
     case descriptors = "unit.descriptors"
     case portInUse = "port.in-use"
     case installation = "installation.incomplete"
@@ -42,7 +43,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case backupsAreGood = "backup.verified"
 
     /// They keep a server from starting until an administrator repairs the host.
-    package static let startObstacles: [HealthProblem] = [.missingMount, .portInUse, .unitOverride]
+    package static let startObstacles: [HealthProblem] = [.missingMount, .closedPath, .portInUse, .unitOverride]
     package static let backupObstacles: [HealthProblem] = [.backupOverride, .backupWorker]
 
     /// A finding and a note both say this, and the status line shows it once.
@@ -58,7 +59,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .installation, .backups, .expiredCertificate:
             .fail
-        case .readOnlyDisk, .missingMount, .unitOverride, .portInUse, .descriptors: .fail
+        case .readOnlyDisk, .missingMount, .unitOverride, .closedPath, .portInUse, .descriptors: .fail
         case .backup, .backupTarget, .backupDamage, .backupRival, .growth, .healingBlocked, .caExpiry, .renewal: .warn
         case .backupKey, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity, .webhook: .warn
         case .backupsAreGood, .waiting: .pass
@@ -69,7 +70,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     package func blocksNothingToDo(isHealthy: Bool) -> Bool {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .installation, .unitOverride, .portInUse: true
-        case .readOnlyDisk, .missingMount: true
+        case .readOnlyDisk, .missingMount, .closedPath: true
         case .restarts, .descriptors: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: false
@@ -90,7 +91,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .missingMount: .mountDisks(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
         case .restarts, .backupsAreGood, .backupRival, .backupKey, .growth, .spaceExhausted, .healingBlocked, .caExpiry, .waiting: nil
-        case .webhook: nil
+        case .webhook, .closedPath: nil
         case .backups, .backup, .backupTarget, .backupDamage: .backUpNow
         case .backupWorker: .restartServer(host: host, unit: "covey-backup@\(cluster)")
         case .descriptors: .restartServer(host: host, unit: "covey-server@\(cluster)")
@@ -116,6 +117,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .unreadableFile: "the agent cannot access a file"
         case .restarts: "its server keeps crashing"
         case .unitOverride: "its server does not start with local overrides of its unit"
+        case .closedPath: "its server may not enter a directory, or run its binary"
         case .descriptors: "its server is running out of file descriptors"
         case .portInUse: "another process listens on a port of its server"
         case .installation: "Covey's installation is incomplete"

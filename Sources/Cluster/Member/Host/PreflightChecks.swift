@@ -269,26 +269,19 @@ package struct PreflightChecks {
 
     /// The agent opens the parent of the data to the server's user. The other directories may hold other things, and are left alone.
     private func closedDirectories(above directories: [String]) -> [AgentPB.Check] {
-        // A server that runs may have access through an ACL.
-        guard let owner = machine.serverOwner, !isInUse(directories[0]) else { return [] }
+        // `PathAccessCheck` watches the directories of a member that runs.
+        guard machine.serverOwner != nil, !isInUse(directories[0]) else { return [] }
         if case let shared = machine.paths.root + "/var/lib/covey", directories.contains(shared) {
             let advice = "use a directory in it, such as the default, \(shared)/\(machine.cluster)"
             return [check("data.access", .fail, "\(shared) has other files of Covey, and stays root's: \(advice)")]
         }
         let parents = directories.map { FileSystem.parent(of: $0) }
-        let watermarks = FileSystem.parent(of: FileSystem.parent(of: HostFileRenderer.ackWatermarkFile(machine.cluster)))
-        var paths: Set<String> = []
-        for var path in parents + [machine.paths.versions, machine.paths.root + watermarks] {
-            while path.count > machine.paths.root.count + 1, paths.insert(path).inserted { path = FileSystem.parent(of: path) }
-        }
-        return paths.subtracting(parents).sorted().compactMap { path in
-            do throws(SystemError) {
-                guard let status = try machine.disk.statusIfExists(path) else { return nil }
-                let bit: UInt32 = status.user == owner.user ? 0o100 : status.group == owner.group ? 0o010 : 0o001
-                return status.mode & bit != 0
-                    ? nil : check("data.access", .fail, "the server's user may not enter \(path), which has its files")
-            } catch { return check("data.access", .fail, "\(error)") }
-        }
+        do throws(SystemError) {
+            let closed = try PathAccessCheck.closedDirectories(above: directories + [machine.paths.versions + "/release"], machine)
+            return closed.filter { !parents.contains($0) }.map {
+                check("data.access", .fail, "the server's user may not enter \($0), which has its files")
+            }
+        } catch { return [check("data.access", .fail, "\(error)")] }
     }
 
     /// The inventory's validation cannot see where a link leads.

@@ -12,6 +12,8 @@ extension Coordinator {
     ) async throws(OperationError) -> Impact {
         let ledger = try checking { try view.activeMembership() }
         let inventory = inventory ?? view.record?.inventory.inventory ?? self.inventory
+        // These members still run, but would not come back.
+        try checking { try view.checkStartObstacles(on: only.map { [$0] } ?? ledger.voters.map(\.name), among: [.closedPath]) }
         var context = SafetyCheckContext(inventory: inventory, ledger: ledger, restarting: only, isResuming: isResuming, checks: checks)
         if allowsMixedServers { context.allowsMixedServers = true }
         try await SafetyChecker(self).run(context, overrides, view)
