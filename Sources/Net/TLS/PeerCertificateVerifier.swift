@@ -21,7 +21,9 @@ enum PeerCertificateVerifier {
         }
         guard let leaf = unsafe X509_STORE_CTX_get0_cert(store) else { return 0 }
         let chain = unsafe certificates(in: X509_STORE_CTX_get0_chain(store))
-        guard let failure = unsafe checkRevocation(chain, material.revocation) ?? checkLeaf(Certificate(shared: leaf), material) else {
+        let presented = unsafe material.revocation == nil ? [] : certificates(in: X509_STORE_CTX_get0_untrusted(store))
+        guard let failure = unsafe checkRevocation(chain, material, presented: presented) ?? checkLeaf(Certificate(shared: leaf), material)
+        else {
             return 1
         }
         session?.refuse(failure)
@@ -44,8 +46,17 @@ enum PeerCertificateVerifier {
     }
 
     /// Checks every certificate of a verified chain, so that revoking an intermediate CA revokes everything that it has issued.
-    static func checkRevocation(_ chain: [Certificate], _ list: RevocationList?) -> TLSFailure.CertificateError? {
-        guard let list, let revoked = chain.first(where: { list.contains($0.serial) }) else { return nil }
+    /// As in etcd, a CA from the trust bundle counts only if the peer has sent it. It may have the serial number of one of its own leaves.
+    static func checkRevocation(_ chain: [Certificate], _ material: TLSMaterial, presented: [Certificate] = [])
+        -> TLSFailure.CertificateError?
+    {
+        guard let list = material.revocation else { return nil }
+        let revoked = chain.first { certificate in
+            guard list.contains(certificate.serial) else { return false }
+            return !material.caSet.contains(certificate.fingerprint)
+                || (chain.prefix(1) + presented).contains { $0.fingerprint == certificate.fingerprint }
+        }
+        guard let revoked else { return nil }
         return .revoked(serial: Hexadecimal.encode(revoked.serial))
     }
 

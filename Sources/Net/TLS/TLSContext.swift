@@ -98,7 +98,7 @@ package final class TLSContext: Sendable {
     }
 
     func revokes(_ chain: [Certificate]) -> Bool {
-        PeerCertificateVerifier.checkRevocation(chain, state.withLock { $0.material.revocation }) != nil
+        PeerCertificateVerifier.checkRevocation(chain, state.withLock { $0.material }) != nil
     }
 
     /// Checks the files at most about once a second, because every open connection calls this once a second.

@@ -98,6 +98,13 @@ struct IntermediateCATests {
         #expect((revoked == "client" ? next.server : next.client).reason == .certificate(.revoked(serial: Hexadecimal.encode(serial))))
     }
 
+    @Test func `a revoked serial number that a trusted CA also has ends no other connection`() throws {
+        _ = (try issueChain("client"), try issueChain("server"))
+        try revoke([root.certificate.serial])
+        let pair = connect(try TLSContext(directory.client("client")), try checkingRevocation(directory.server(ca: "ca")))
+        #expect(pair.outcome == "established / established" && !pair.server.isRevoked)
+    }
+
     @Test func `a session ticket does not bypass a revoked intermediate CA`() throws {
         let serial = try issueChain("server")
         try revoke([])
