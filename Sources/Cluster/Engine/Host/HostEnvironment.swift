@@ -38,8 +38,13 @@ package struct HostEnvironment: Sendable {
 package struct ServerAccount: Sendable {
     /// Returns nil while the account cannot be found.
     let find: @Sendable () -> (user: UInt32, group: UInt32)?
+    /// Whether an ACL or a supplementary group may let it enter a directory that the mode closes.
+    let hasFurtherAccess: @Sendable (_ directory: String) throws(SystemError) -> Bool
 
-    package init(find: @escaping @Sendable () -> (user: UInt32, group: UInt32)?) { self.find = find }
+    package init(
+        find: @escaping @Sendable () -> (user: UInt32, group: UInt32)?,
+        hasFurtherAccess: @escaping @Sendable (String) throws(SystemError) -> Bool = { _ in false }
+    ) { (self.find, self.hasFurtherAccess) = (find, hasFurtherAccess) }
 
     /// For changes: the server could not read a file that is written while the account is missing.
     func require() throws(AgentError) -> (user: UInt32, group: UInt32) {

@@ -56,8 +56,6 @@ package protocol ServiceBackend: BackupWorkerBackend, HealthCheckBackend {
     func missingParts() throws(SystemError) -> [String]
     /// Those of the host, outside the agent's sandbox. Nil if the supervisor cannot make a server depend on them.
     func mounts() throws(SystemError) -> MountTable?
-    /// Whether an ACL or a supplementary group may let the server enter a directory that its mode closes.
-    func mayGrantFurtherAccess(to directory: String) throws(SystemError) -> Bool
     /// The account that the member's unit names; nil if the server runs as the agent does.
     func account(_ cluster: String) throws(SupervisorError) -> (user: UInt32, group: UInt32)?
     func lastStart(_ cluster: String) throws(SupervisorError) -> ServerStart
@@ -89,7 +87,6 @@ package protocol ServiceBackend: BackupWorkerBackend, HealthCheckBackend {
 extension ServiceBackend {
     package func missingParts() throws(SystemError) -> [String] { [] }
     package func mounts() throws(SystemError) -> MountTable? { nil }
-    package func mayGrantFurtherAccess(to directory: String) throws(SystemError) -> Bool { false }
     package func account(_ cluster: String) throws(SupervisorError) -> (user: UInt32, group: UInt32)? { nil }
     package func lastStart(_ cluster: String) throws(SupervisorError) -> ServerStart { .made }
     package func tryStart(_ cluster: String) throws(SupervisorError) {}

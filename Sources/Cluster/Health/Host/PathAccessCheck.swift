@@ -22,24 +22,9 @@ enum PathAccessCheck: HostHealthCheck {
         // `FilePermissionCheck` covers Covey's own directories.
         let places = [member.data] + [machine.paths.separateLog(member.inventory)].compactMap(\.self)
         let releases = isRelease ? [FileSystem.parent(of: machine.paths.versions)] : []
-        let closed = try closedDirectories(above: places + releases, machine).joined(separator: " ")
+        let closed = try FilePermissionCheck(machine).closedDirectories(above: places + releases).joined(separator: " ")
         guard !closed.isEmpty else { return nil }
         return HealthFinding(
             problem: .closedPath, evidence: "its server cannot start, because its user may not enter \(closed). Run chmod a+x \(closed)")
-    }
-
-    /// Those above the paths, and above the server's watermarks, that the server's user may not enter.
-    static func closedDirectories(above paths: [String], _ machine: Machine) throws(SystemError) -> [String] {
-        guard let owner = machine.serverOwner else { return [] }
-        let watermarks = machine.paths.root + FileSystem.parent(of: HostFileRenderer.ackWatermarkFile(machine.cluster))
-        var all: Set<String> = []
-        for var path in (paths + [watermarks]).map(FileSystem.parent) {
-            while path.count > machine.paths.root.count + 1, all.insert(path).inserted { path = FileSystem.parent(of: path) }
-        }
-        var closed: [String] = []
-        for path in all.sorted() where try !FilePermissionCheck(machine).hasAccess(owner, read: path, isExecutable: true) {
-            if try !machine.backend.mayGrantFurtherAccess(to: path) { closed.append(path) }
-        }
-        return closed
     }
 }

@@ -77,12 +77,6 @@ package final class SystemdBackend: ServiceBackend {
 
     package func mounts() throws(SystemError) -> MountTable? { try MountTable(reading: MountTable.ofHost) }
 
-    package func mayGrantFurtherAccess(to directory: String) throws(SystemError) -> Bool {
-        // With an ACL, the group's bits are the most that any of its entries grants.
-        guard let status = try FileSystem.statusIfExists(directory), status.mode & 0o010 != 0 else { return false }
-        return try FileSystem.hasAccessControlList(directory) || SystemAccount.serverGroups.contains(status.group)
-    }
-
     package func lastStart(_ cluster: String) throws(SupervisorError) -> ServerStart {
         let unit = try unit(cluster)
         return try withBus { bus throws(DBusError) in

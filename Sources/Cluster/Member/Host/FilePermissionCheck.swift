@@ -66,6 +66,21 @@ package struct FilePermissionCheck {
         return unreadable
     }
 
+    /// Those above the paths, and above the server's watermarks, that the server's user may not enter.
+    func closedDirectories(above paths: [String]) throws(SystemError) -> [String] {
+        guard let owner = machine.serverOwner else { return [] }
+        let watermarks = machine.paths.root + FileSystem.parent(of: HostFileRenderer.ackWatermarkFile(machine.cluster))
+        var all: Set<String> = []
+        for var path in (paths + [watermarks]).map(FileSystem.parent) {
+            while path.count > machine.paths.root.count + 1, all.insert(path).inserted { path = FileSystem.parent(of: path) }
+        }
+        var closed: [String] = []
+        for path in all.sorted() where try !hasAccess(owner, read: path, isExecutable: true) {
+            if try machine.serverAccount?.hasFurtherAccess(path) != true { closed.append(path) }
+        }
+        return closed
+    }
+
     /// A file or a directory, and the mode that a repair gives it.
     private struct Place {
         var path: String

@@ -269,7 +269,7 @@ package struct PreflightChecks {
 
     /// The agent opens the parent of the data to the server's user. The other directories may hold other things, and are left alone.
     private func closedDirectories(above directories: [String]) -> [AgentPB.Check] {
-        // `PathAccessCheck` watches the directories of a member that runs.
+        // A health check watches the directories of a member that runs.
         guard machine.serverOwner != nil, !isInUse(directories[0]) else { return [] }
         if case let shared = machine.paths.root + "/var/lib/covey", directories.contains(shared) {
             let advice = "use a directory in it, such as the default, \(shared)/\(machine.cluster)"
@@ -277,7 +277,7 @@ package struct PreflightChecks {
         }
         let parents = directories.map { FileSystem.parent(of: $0) }
         do throws(SystemError) {
-            let closed = try PathAccessCheck.closedDirectories(above: directories + [machine.paths.versions + "/release"], machine)
+            let closed = try FilePermissionCheck(machine).closedDirectories(above: directories + [machine.paths.versions + "/release"])
             return closed.filter { !parents.contains($0) }.map {
                 check("data.access", .fail, "the server's user may not enter \($0), which has its files")
             }
