@@ -215,6 +215,7 @@ import Testing
         Case(.disk, "kv3 cannot write to its disk") { $0.hosts["kv3"]?.diskError = "Read-only file system" },
         Case(.certificates, "the peer certificate of kv2 expires in 6 d") { $0.voters["kv2"]?.certificates?["peer"] = 6 * 86_400 },
         Case(.certificates, "the server certificate of kv1 has expired") { $0.voters["kv1"]?.certificates?["server"] = 0 },
+        Case(.certificates, "kv3 cannot connect to its own member: no such host") { $0.voters["kv3"]?.handshakeFailure = "no such host" },
         Case(.certificates, "kv3 serves a certificate that differs") { $0.voters["kv3"]?.servesCertificateOnDisk = false },
         Case(.certificates, "kv3 does not reach kv2 port 2378: refused") {
             $0.connectivity = .init(tried: 12, closed: ["kv3 does not reach kv2 port 2378: refused"])

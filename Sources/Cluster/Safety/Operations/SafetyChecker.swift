@@ -121,7 +121,9 @@ package struct SafetyChecker: Sendable {
         if let host, voter.isHealthy, let serial = agent.certificates.first(where: { $0.name == "server" })?.serial {
             let prober = ConnectivityProber(agents, inventory)
             let port = prober.ports(of: host, locally: true).filter { $0.role == CARole.client.rawValue }
-            voter.servesCertificateOnDisk = await prober.probe(from: name, port).first?.handshake.serial == serial
+            let handshake = await prober.probe(from: name, port).first?.handshake
+            voter.servesCertificateOnDisk = handshake?.serial == serial
+            if let handshake, handshake.serial.isEmpty { voter.handshakeFailure = handshake.failure }
         }
         return voter
     }

@@ -297,6 +297,7 @@ package struct SafetyCheckContext: Sendable, Equatable {
     private func certificates(_ facts: SafetyFacts) -> SafetyCheckResult {
         let least = min(ClusterReport.certificateWarning, inventory.leafLifetime / 1_000_000_000 / 4)
         var complaints: [String] = []
+        var unreached = facts.connectivity.messages
         var shortest: Int64?
         for (name, seen) in sorted(facts) {
             for (kind, left) in (seen.certificates ?? [:]).sorted(by: { $0.key < $1.key }) {
@@ -306,15 +307,17 @@ package struct SafetyCheckContext: Sendable, Equatable {
                     complaints.append("the \(kind) certificate of \(name) expires in \(ClusterReport.age(left))")
                 }
             }
-            if seen.isHealthy && !seen.servesCertificateOnDisk {
+            if !seen.handshakeFailure.isEmpty {
+                unreached.append("\(name) cannot connect to its own member: \(seen.handshakeFailure)")
+            } else if seen.isHealthy && !seen.servesCertificateOnDisk {
                 complaints.append("\(name) serves a certificate that differs from the one on disk")
             }
         }
-        let isClosed = complaints.isEmpty && !facts.connectivity.failures.isEmpty
+        let isClosed = complaints.isEmpty && !unreached.isEmpty
         let none = CARole.inUse(inventory).isEmpty ? "none, without TLS" : "not known"
         let good = shortest.map { "valid for \(ClusterReport.age($0)) or more" } ?? none
         return verdict(
-            .certificates, complaints + facts.connectivity.messages,
+            .certificates, complaints + unreached,
             good: facts.connectivity.tried > 0 ? "\(good), \(facts.connectivity.tried) connections between hosts verified" : good,
             isClosed ? "\(SafetyFacts.Connectivity.remedy) \(Remedy.show(.preflight))" : Remedy.renewCertificates(host: nil).description)
     }
@@ -341,13 +344,15 @@ package struct SafetyCheckContext: Sendable, Equatable {
             return ["\(what) have different versions: \(list)"]
         }
         let servers = facts.voters.filter(\.value.isHealthy).mapValues(\.version)
+        let agents = allowsMixedAgents ? [] : differs(facts.hosts.mapValues(\.agentVersion), "agents")
+        // An installed etcd is no release of Covey's, so only a restart changes it.
+        let remedy: Remedy = agents.isEmpty && inventory.installedBinary != nil ? .restart(host: nil) : .upgrade
         let complaints =
-            (allowsMixedAgents ? [] : differs(facts.hosts.mapValues(\.agentVersion), "agents"))
-            + (allowsMixedServers ? [] : differs(servers, "servers"))
+            agents + (allowsMixedServers ? [] : differs(servers, "servers"))
             + differs(facts.hosts.mapValues(\.engineVersion), "etcd binaries")
         return verdict(
             .version, complaints, good: servers.values.first { !$0.isEmpty } ?? "not known",
-            "Install the same version on all hosts, then run \(Remedy.upgrade).")
+            "Install the same version on all hosts, then run \(remedy).")
     }
 }
 

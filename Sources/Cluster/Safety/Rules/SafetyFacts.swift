@@ -29,6 +29,8 @@ package struct SafetyFacts: Sendable, Equatable {
         package var certificates: [String: Int64]?
         /// Whether the client port presents the certificate that the agent has on disk.
         package var servesCertificateOnDisk = true
+        /// Why the agent got no certificate from that port, such as a name that does not resolve.
+        package var handshakeFailure = ""
 
         package init(
             isHealthy: Bool = true, leaderID: UInt64 = 0, term: UInt64 = 0, version: String = "", lag: UInt64 = 0,
