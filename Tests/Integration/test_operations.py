@@ -446,6 +446,25 @@ def test_an_installed_etcd_that_cannot_join_is_not_started(env, directory):
         assert operator.status()["votersHealthy"] == 3
 
 
+@pytest.mark.qualify("etcd36")
+def test_neither_healing_nor_an_eviction_starts_an_etcd_that_cannot_join(env, directory):
+    env.require("etcd36")
+    binary = os.path.join(directory, "etcd")
+    shutil.copy(env.commands["etcd34"][0], binary)
+    cluster = Deployment(env, directory, server="{binary: %s, engine: etcd}" % binary)
+    cluster.operator.configure(policy="{quietTime: 1s, autoReplace: on, replaceAfter: 5s}")
+    operator = cluster.bootstrap().operator
+    servers = cluster.n1.server_pid(), cluster.n3.server_pid()
+    os.remove(binary)
+    shutil.copy(env.commands["etcd36"][0], binary)
+    cluster.n2.kill()
+    refusal = "cannot work with the members that run 3.4"
+    until(lambda: refusal in str(operator.status()), "the agents give no reason", lambda: str(operator.status()))
+    assert refusal in operator.covey("host", "evict", "n2", "--yes", code=(3, 4)).output
+    assert (cluster.n1.server_pid(), cluster.n3.server_pid()) == servers and not cluster.n4.server_pid()
+    assert operator.status()["votersHealthy"] == 2
+
+
 @pytest.mark.qualify("operations")
 def test_a_restart_completes_an_upgrade_of_etcd_that_a_reboot_has_begun(env, directory):
     binary = os.path.join(directory, "etcd")
@@ -455,8 +474,17 @@ def test_a_restart_completes_an_upgrade_of_etcd_that_a_reboot_has_begun(env, dir
     shutil.copy(env.commands["etcd35"][0], binary)
     cluster.n2.start()
     until(lambda: cluster.operator.status()["votersHealthy"] == 3, "the member does not rejoin")
+    assert "then run covey restart" in cluster.operator.covey("member", "replace", "n3", "n4", "--yes", code=3)
     cluster.operator.covey("restart", "--yes", "--soak", "0s")
     assert "3.4." not in cluster.operator.ctl("endpoint", "status").stdout
+
+
+def put_values(host, count, size):
+    value = base64.b64encode(b"x" * size).decode()
+    for batch in range(count // 100):
+        keys = [base64.b64encode(b"data/%d/%d" % (batch, number)).decode() for number in range(100)]
+        body = json.dumps({"success": [{"requestPut": {"key": key, "value": value}} for key in keys]}).encode()
+        urllib.request.urlopen("http://%s:%d/v3/kv/txn" % (host.address, host.ports["client"]), body, timeout=60).close()
 
 
 @pytest.mark.qualify("operations")
@@ -464,15 +492,10 @@ def test_a_migration_that_could_exceed_the_quota_is_refused(env, directory):
     cluster = Deployment(env, directory, voters=1, tls=NO_TLS, server=server_setting(env, "etcd35"))
     operator = cluster.bootstrap().operator
     # Each of these values takes two pages in Covey's store.
-    value = base64.b64encode(b"x" * 4200).decode()
-    for batch in range(83):
-        keys = [base64.b64encode(b"data/%d/%d" % (batch, number)).decode() for number in range(100)]
-        body = json.dumps({"success": [{"requestPut": {"key": key, "value": value}} for key in keys]}).encode()
-        urllib.request.urlopen("http://%s:%d/v3/kv/txn" % (cluster.n1.address, cluster.n1.ports["client"]), body, timeout=60).close()
+    put_values(cluster.n1, 8300, size=4200)
     for option in ("--dry-run", "--yes"):
         advice = re.search(r"raise spec.storage.quota to (\w+)", operator.covey("migrate", "--to", "covey", option, code=3).output)
     operator.configure(storage="{maxFsyncP99: 1s, quota: %s}" % advice[1])
-    operator.covey("apply", "--yes", "--soak", "0s")
     operator.covey("migrate", "--to", "covey", "--yes", "--soak", "0s")
     operator.ctl("put", "still", "writable")
     operator.configure(storage="{maxFsyncP99: 1s, quota: 100MiB}")
@@ -504,6 +527,50 @@ def test_a_migrated_member_that_refuses_a_client_is_reverted(env, directory):
     assert not migrated()[0].accepts("client", client)
     migration.wait(0)
     operator.expect_keys()
+
+
+@pytest.mark.qualify("etcd36")
+@pytest.mark.parametrize("voters, installed, refusal", [
+    (1, "etcd34", "A downgrade to 3.4 is not possible"), (3, "etcd36", "cannot work with the members that run 3.4")])
+def test_no_way_back_starts_an_etcd_that_cannot_run_the_cluster(env, directory, voters, installed, refusal):
+    env.require("etcd36")
+    binary = os.path.join(directory, "etcd")
+    shutil.copy(env.commands["etcd34"][0], binary)
+    cluster = Deployment(env, directory, voters=voters, server="{binary: %s, engine: etcd}" % binary).bootstrap()
+    operator = cluster.operator
+    os.remove(binary)
+    shutil.copy(env.commands[installed][0], binary)
+    migration = operator.start("migrate", "--to", "covey", "--yes", "--soak", "10m")
+    migration.wait_for("[ok ] 1/")
+    servers = cluster.server_pids()
+    for host in cluster.voters:
+        host.accepts("client", cluster.n1.intermediate("client"))
+    migration.wait(4)
+    assert "is not reverted" in migration.output and refusal in migration.output
+    assert refusal in operator.covey("op", "abort", "--yes", code=1)
+    assert refusal in operator.covey("migrate", "--to", "etcd", "--yes", code=3)
+    assert cluster.server_pids() == servers
+    operator.covey("migrate", "--to", "covey", "--yes", "--soak", "0s")
+    operator.wait_until_healthy([host.name for host in cluster.voters])
+    operator.expect_keys()
+
+
+@pytest.mark.qualify("operations")
+@pytest.mark.parametrize("engine", ["covey", "etcd"])
+def test_a_store_that_has_grown_during_a_migration_needs_a_larger_quota(env, directory, engine):
+    cluster = Deployment(env, directory, tls=NO_TLS, server=server_setting(env, "etcd35"))
+    operator = cluster.bootstrap().operator
+    migration = operator.start("migrate", "--to", "covey", "--yes", "--soak", "10m")
+    migration.wait_for("[ok ] 1/")
+    migration.kill()
+    put_values(cluster.n1, 9000, size=4000)
+    assert "QUOTA" in operator.covey("op", "abort", "--yes", code=1)
+    advice = re.search(r"raise spec.storage.quota to (\w+)", operator.covey("migrate", "--to", engine, "--yes", code=3).output)
+    operator.configure(storage="{maxFsyncP99: 1s, quota: %s}" % advice[1])
+    operator.covey("migrate", "--to", engine, "--yes", "--soak", "0s")
+    operator.ctl("put", "still", "writable")
+    operator.wait_until_healthy()
+    assert "Nothing to do" in operator.covey("apply")
 
 
 @pytest.mark.thorough

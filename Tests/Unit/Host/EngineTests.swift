@@ -31,7 +31,7 @@ struct EngineTests {
 
     @Test(
         arguments: [
-            ("3.5.0", "3.5.1", nil), ("3.5.0", "3.6.14", nil), ("3.4.0", "3.4.23", nil),
+            ("3.5.0", "3.5.1", nil), ("3.5.0", "3.6.14", nil), ("3.4.0", "3.4.23", "not possible"),
             ("3.6.0", "3.5.1", "covey ctl downgrade enable 3.5"), ("3.5.0", "3.4.23", "A downgrade to 3.4 is not possible"),
             ("3.5.0", "", "is not a working etcd 3.4 to 3.7"), ("", "3.5.1", "do not report the cluster's version"),
         ] as [(String, String, String?)])
@@ -56,6 +56,12 @@ struct EngineTests {
         let step = EtcdUpgradeCheck(from: ["kv1": now, "kv2": next], to: ["kv1": next, "kv2": next], cluster: cluster)
         #expect((step.obstacle != nil) == (obstacle != nil) && step.obstacle?.contains(obstacle ?? "") != false, "\(step)")
         #expect((step.note != nil) == (note != nil) && step.note?.contains(note ?? "") != false, "\(step)")
+    }
+
+    @Test(arguments: [("3.4.23", true), ("3.5.30", true), ("3.6.14", false), ("3.7.1", false)])
+    func `etcd returns to a mixed cluster only if it can work with the etcd that runs`(_ installed: String, _ fits: Bool) {
+        let check = EngineMigrationCheck.toEtcd("3.4.0", ["kv1": installed], beside: ["3.4.23"], path: "/usr/bin/etcd")
+        #expect((check.obstacle == nil) == fits)
     }
 
     @Test func `only known server versions are accepted as an engine`() {

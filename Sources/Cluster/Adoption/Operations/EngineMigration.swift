@@ -60,7 +60,7 @@ package struct EngineMigration: Procedure {
             if let obstacle = check.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
             if check.isIrreversible { proposal.impact.losses.append(.leaveEtcd34) }
         }
-        if !isResuming { try Self.checkQuota(of: target.inventory, view, file: coordinator.file) }
+        if !isResuming { try await MigrationGate(coordinator, view, to: target.inventory).check(voters) }
         // The settings of a unit that does not run cannot be inspected.
         let returning = voters.filter { target.inventory.adoptedUnit(of: $0) != nil && view.agents[$0]?.engine == "covey" }
         if !isResuming, !returning.isEmpty {
@@ -72,24 +72,6 @@ package struct EngineMigration: Procedure {
         }
         proposal.requiresAllHosts = true
         return proposal
-    }
-
-    /// Each engine rounds some values up to whole pages, so the same data can count twice as much in the other. A single member beyond
-    /// the quota would make the whole cluster refuse writes.
-    package static func checkQuota(of inventory: Inventory, _ view: ClusterView, file: String) throws(OperationError) {
-        let voters = inventory.voters.map(\.name)
-        // A migration that has begun must be able to end.
-        guard !voters.contains(where: { view.agents[$0]?.engine == inventory.engine.name }),
-            let used = voters.compactMap({ view.members[$0]?.facts?.storeBytesInUse.bounded }).max(), 2 * used > inventory.quotaBytes
-        else { return }
-        let mebibytes = used >> 20
-        let isAdopted = view.record?.inventory.inventory.voters.contains { $0.unit != nil } == true
-        throw OperationError(
-            .refused,
-            text: "QUOTA: the store has \(mebibytes) MiB, and the other engine may count up to twice as much, which exceeds the quota of "
-                + "\(inventory.quotaBytes >> 20) MiB.\nFirst raise spec.storage.quota to \(3 * mebibytes)MiB or more"
-                + (isAdopted ? ", and --quota-backend-bytes in the members' units to the same" : "")
-                + ", and run: \(Remedy.apply.command(file: file))")
     }
 
     package func phases(_ operation: OpenOperation) async throws(OperationError) -> [Phase] {
@@ -108,6 +90,8 @@ package struct EngineMigration: Procedure {
         try await HostSteps(operation).endMigrationIfComplete()
     }
 
+    package var completionOfAbort: Remedy { .migrate(engine: otherEngine) }
+
     private func retarget(_ engine: String, _ operation: OpenOperation) async throws(OperationError) {
         let target = try operation.coordinator.checking { try operation.record.target.withEngine(engine) }
         try await operation.commit { $0.target = target }
@@ -119,13 +103,13 @@ package struct EngineMigration: Procedure {
         guard !behind.isEmpty else { return [.unlisted { operation.console.log("all members already run \(wanted)") }] }
         let releases = try await ReleaseDistributor(operation).stage(operation.voters)
         let order = try MemberRestarter(operation).order(behind, view)
-        let isIrreversible = EngineMigrationCheck.toCovey(await operation.agents.clusterVersion(operation.voters)).isIrreversible
         return order.flatMap { name -> [Phase] in
             let what =
                 order.count == 1
                 ? "serves" : name == view.leader ? "leader, after transferring leadership" : "healthy, data matches the other members"
             let previous = view.agents[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
             let change = Phase("\(name) from \(wanted == "covey" ? "etcd" : "covey") to \(wanted)", what) {
+                try await checkGate(for: name, to: operation.inventory, operation)
                 do throws(OperationError) {
                     try await convert(name, into: releases[name], operation)
                     try await compareData(operation)
@@ -141,9 +125,6 @@ package struct EngineMigration: Procedure {
             guard checksClients else { return [change] + (name == order.last ? [] : [soak]) }
             let probation = Phase.unlisted {
                 guard let refusal = try await watchClients(of: name, operation) else { return }
-                guard name != order.last || !isIrreversible else {
-                    throw OperationError(.stopped, text: "\(refusal.text)\nThe cluster has left version 3.4, so \(name) is not reverted")
-                }
                 try await revert(name, into: previous, after: refusal, operation)
             }
             return [change, probation]
@@ -175,10 +156,21 @@ package struct EngineMigration: Procedure {
                 + "after \"rejected connection\". Give them new certificates. If etcd refuses them too, add --override CERT --reason TEXT")
     }
 
+    private func checkGate(for name: String, to inventory: Inventory, _ operation: OpenOperation) async throws(OperationError) {
+        let view = await operation.observe()
+        do throws(OperationError) { try await MigrationGate(operation.coordinator, view, to: inventory).check([name]) } catch {
+            throw OperationError(.stopped, text: error.text)
+        }
+    }
+
     /// Always throws, because the migration did not happen.
     private func revert(_ name: String, into release: String?, after failure: OperationError, _ operation: OpenOperation)
         async throws(OperationError)
     {
+        do throws(OperationError) {
+            let former = try operation.coordinator.checking { try operation.record.target.withEngine(otherEngine) }
+            try await checkGate(for: name, to: former.inventory, operation)
+        } catch { throw OperationError(.stopped, text: "\(failure.text)\n\(name) is not reverted to \(otherEngine): \(error.text)") }
         operation.console.log(name, "\(failure.text); reverting to \(otherEngine)")
         do throws(OperationError) {
             try await retarget(otherEngine, operation)

@@ -75,13 +75,8 @@ extension Coordinator {
         for name in names {
             let installed = try await agents.describe(name, binary: binary, environment.runtime).facts.engineVersion
             // The checks of the host explain a missing binary.
-            if installed.isEmpty { continue }
-            for version in Set(running.values).sorted()
-            where EtcdUpgradeCheck(from: [name: version], to: [name: installed], cluster: cluster).obstacle != nil {
-                throw OperationError(
-                    .refused,
-                    text: "ENGINE: \(name) would start etcd \(installed), which cannot work with the members that run \(version).\n"
-                        + "Install \(version) on all hosts. To upgrade the cluster afterwards, see docs/how-to/manage-upstream-etcd.md")
+            if let conflict = EngineMigrationCheck.conflict(of: [name: installed], with: Array(running.values), cluster: cluster) {
+                throw OperationError(.refused, text: "ENGINE: \(conflict)")
             }
         }
     }

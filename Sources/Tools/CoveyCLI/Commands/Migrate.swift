@@ -99,18 +99,22 @@ private struct MigrationPlan {
         let (coordinator, ledger) = (session.coordinator, try session.membership(view))
         let wanted = try coordinator.checking { try coordinator.document.withEngine(engine).inventory }
         let behind = EngineMigration.pendingMembers(view, wanted)
-        if behind.isEmpty {
+        // A migration may have been given up after its last member, before the cluster has recorded the new engine.
+        if behind.isEmpty, view.record?.inventory.inventory.engine.name == engine, !ledger.isMigrating {
             isDone = true
             text = "Nothing to do: every member runs \(engine).\n"
             return
         }
         try session.inventory.refuseToStop(ledger.members.map(\.name))
         try coordinator.checkFileIsCurrent(mayUndo: true)
-        try coordinator.checkFileChanges(only: ["spec.server.engine"], view)
+        // A migration may need a larger quota, which `covey apply` cannot give to a cluster with both engines.
+        let raisesQuota = wanted.quotaBytes > view.record?.inventory.inventory.quotaBytes ?? .max
+        let mayRaiseQuota = raisesQuota && !view.membersOfOtherEngine(than: wanted).isEmpty
+        try coordinator.checkFileChanges(only: ["spec.server.engine"] + (mayRaiseQuota ? ["spec.storage.quota"] : []), view)
         try coordinator.checking { try AdoptedCertificates.checkChange(of: view.record?.content, to: wanted, now: session.runtime.now) }
-        let fit = try await Self.fit(wanted, session, ledger)
+        try await MigrationGate(coordinator, view, to: wanted).check(behind.sorted())
+        let fit = engine == "covey" ? try await Self.fit(wanted, session, ledger) : EngineMigrationCheck()
         if let obstacle = fit.obstacle { throw OperationError(.refused, text: "ENGINE: \(obstacle)") }
-        try EngineMigration.checkQuota(of: wanted, view, file: coordinator.file)
         isIrreversible = fit.isIrreversible
         var list = TableOutput(["HOST", "NOW", "THEN", "ACTION"])
         let hosts = session.inventory.hosts.filter(ledger.has)

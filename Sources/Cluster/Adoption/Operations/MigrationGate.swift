@@ -1,0 +1,59 @@
+// Decides whether members may change their engine now. No member is stopped without it, be it in a migration, a revert or an abort,
+// because the installed etcd, the cluster's version and the store's size can all change while the cluster has both engines.
+
+import Advice
+import Inventory
+import Rules
+
+package struct MigrationGate {
+    private let coordinator: Coordinator
+    private let view: ClusterView
+    private let target: Inventory
+
+    package init(_ coordinator: Coordinator, _ view: ClusterView, to target: Inventory) {
+        (self.coordinator, self.view, self.target) = (coordinator, view, target)
+    }
+
+    private var voters: [String] { (view.ledger?.voters ?? []).map(\.name) }
+
+    package func check(_ names: [String]) async throws(OperationError) {
+        let changing = names.filter { view.agents[$0]?.engine != target.engine.name || view.members[$0]?.isHealthy != true }
+        guard !changing.isEmpty else { return }
+        // A member that is down has nothing to lose, so it is only kept from harming the others.
+        let isServing = changing.contains { view.members[$0]?.isHealthy == true }
+        if let obstacle = try await versionObstacle(for: changing, isServing: isServing) {
+            throw OperationError(.refused, text: "ENGINE: \(obstacle)")
+        }
+        if isServing { try checkQuota() }
+    }
+
+    private func versionObstacle(for names: [String], isServing: Bool) async throws(OperationError) -> String? {
+        guard let path = target.installedBinary else { return nil }
+        let cluster = await coordinator.agents.clusterVersion(voters)
+        var installed: [String: String] = [:]
+        for name in names {
+            installed[name] = try await coordinator.agents.describe(name, binary: path, coordinator.environment.runtime).facts.engineVersion
+        }
+        // An etcd that is down may return, with the cluster's version.
+        let running = voters.filter { view.agents[$0]?.engine == "etcd" }.map { name in
+            view.members[name]?.facts.flatMap { $0.version.isEmpty ? nil : $0.version } ?? cluster
+        }.filter { !$0.isEmpty }
+        guard isServing else { return EngineMigrationCheck.conflict(of: installed, with: running, cluster: cluster) }
+        return EngineMigrationCheck.toEtcd(cluster, installed, beside: running, path: path).obstacle
+    }
+
+    /// Each engine rounds some values up to whole pages, so the same data can count twice as much as it does on the member that packs it
+    /// best. A single member beyond the quota would make the whole cluster refuse writes.
+    private func checkQuota() throws(OperationError) {
+        let sizes = voters.compactMap { view.members[$0]?.facts?.storeBytesInUse.bounded }.filter { $0 > 0 }
+        guard let used = sizes.min(), 2 * used > target.quotaBytes else { return }
+        let mebibytes = used >> 20
+        let returnsToUnits = voters.contains { target.adoptedUnit(of: $0) != nil }
+        throw OperationError(
+            .refused,
+            text: "QUOTA: the store has \(mebibytes) MiB, and the other engine may count up to twice as much, which exceeds the quota of "
+                + "\(target.quotaBytes >> 20) MiB.\nFirst raise spec.storage.quota to \(3 * mebibytes)MiB or more"
+                + (returnsToUnits ? ", and --quota-backend-bytes in the members' units to the same" : "")
+                + ". End any open operation, and run: \(Remedy.migrate(engine: target.engine.name).command(file: coordinator.file))")
+    }
+}
