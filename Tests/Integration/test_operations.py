@@ -547,7 +547,14 @@ def test_no_way_back_starts_an_etcd_that_cannot_run_the_cluster(env, directory, 
         host.accepts("client", cluster.n1.intermediate("client"))
     migration.wait(4)
     assert "is not reverted" in migration.output and refusal in migration.output
+    # A member that is silent for a while has as much to lose.
+    paused = cluster.n1.server_pid() if voters == 1 else None
+    if paused:
+        os.kill(paused, signal.SIGSTOP)
     assert refusal in operator.covey("op", "abort", "--yes", code=1)
+    if paused:
+        os.kill(paused, signal.SIGCONT)
+        until(lambda: operator.status()["votersHealthy"] == 1, "the member does not serve again")
     assert refusal in operator.covey("migrate", "--to", "etcd", "--yes", code=3)
     assert cluster.server_pids() == servers
     operator.covey("migrate", "--to", "covey", "--yes", "--soak", "0s")

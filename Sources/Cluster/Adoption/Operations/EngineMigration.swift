@@ -158,7 +158,10 @@ package struct EngineMigration: Procedure {
 
     private func checkGate(for name: String, to inventory: Inventory, _ operation: OpenOperation) async throws(OperationError) {
         let view = await operation.observe()
-        do throws(OperationError) { try await MigrationGate(operation.coordinator, view, to: inventory).check([name]) } catch {
+        let isOnTrial = engine == "covey" && !operation.hosts(past: "rejoin").contains(name)
+        do throws(OperationError) {
+            try await MigrationGate(operation.coordinator, view, to: inventory).check([name], isOnTrial: isOnTrial)
+        } catch {
             throw OperationError(.stopped, text: error.text)
         }
     }
@@ -220,6 +223,7 @@ package struct EngineMigration: Procedure {
         try await ReleaseDistributor(operation).setRollbackTarget(nil, on: name)
         try await hosts.start([name])
         try await restarter.waitUntilRejoined(name, after: 0)
+        try await operation.pass("rejoin \(name)")
     }
 
     /// Hashes are inconclusive if a member has compacted further, or if nothing was written since a compaction, until the next write.

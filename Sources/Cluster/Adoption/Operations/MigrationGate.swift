@@ -16,18 +16,18 @@ package struct MigrationGate {
 
     private var voters: [String] { (view.ledger?.voters ?? []).map(\.name) }
 
-    package func check(_ names: [String]) async throws(OperationError) {
+    /// `isOnTrial`: the member has not served with its present engine yet, so the cluster's version cannot have risen through it.
+    package func check(_ names: [String], isOnTrial: Bool = false) async throws(OperationError) {
         let changing = names.filter { view.agents[$0]?.engine != target.engine.name || view.members[$0]?.isHealthy != true }
         guard !changing.isEmpty else { return }
-        // A member that is down has nothing to lose, so it is only kept from harming the others.
         let isServing = changing.contains { view.members[$0]?.isHealthy == true }
-        if let obstacle = try await versionObstacle(for: changing, isServing: isServing) {
+        if let obstacle = try await versionObstacle(for: changing, isFailedTrial: isOnTrial && !isServing) {
             throw OperationError(.refused, text: "ENGINE: \(obstacle)")
         }
         if isServing { try checkQuota() }
     }
 
-    private func versionObstacle(for names: [String], isServing: Bool) async throws(OperationError) -> String? {
+    private func versionObstacle(for names: [String], isFailedTrial: Bool) async throws(OperationError) -> String? {
         guard let path = target.installedBinary else { return nil }
         let cluster = await coordinator.agents.clusterVersion(voters)
         var installed: [String: String] = [:]
@@ -38,8 +38,11 @@ package struct MigrationGate {
         let running = voters.filter { view.agents[$0]?.engine == "etcd" }.map { name in
             view.members[name]?.facts.flatMap { $0.version.isEmpty ? nil : $0.version } ?? cluster
         }.filter { !$0.isEmpty }
-        guard isServing else { return EngineMigrationCheck.conflict(of: installed, with: running, cluster: cluster) }
-        return EngineMigrationCheck.toEtcd(cluster, installed, beside: running, path: path).obstacle
+        // Such a member has nothing to lose, so it is only kept from harming the others.
+        if isFailedTrial { return EngineMigrationCheck.conflict(of: installed, with: running, cluster: cluster) }
+        // Members that have served with Covey alone have at least this version, even if none responds now.
+        let isSilent = cluster.isEmpty && !view.members.values.contains(where: \.isHealthy)
+        return EngineMigrationCheck.toEtcd(isSilent ? "3.5.0" : cluster, installed, beside: running, path: path).obstacle
     }
 
     /// Each engine rounds some values up to whole pages, so the same data can count twice as much as it does on the member that packs it
