@@ -198,8 +198,8 @@ let package = Package(
             "IO",
             [
                 "Advice", "AgentProtocol", "BackupModel", "CLI", "CLinux", "Compatibility", "CoveyClient", "Crypto", "Digest", "Formats",
-                "GRPC", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "Rules", "TLS", "Telemetry",
-                "Transport",
+                "GRPC", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Primitives", "Protobuf", "Rules", "Systemd", "TLS",
+                "Telemetry", "Transport",
             ]),
         layer(
             "Host",

@@ -20,6 +20,7 @@ from systemdlab.processes import until
 pytestmark = [runs_on(ADOPTED), pytest.mark.thorough]
 
 FAKE_UNIT = "drill-fake-etcd.service"
+APPLICATION = "drill-application.service"
 
 
 @pytest.fixture
@@ -108,8 +109,36 @@ def test_a_migration_notices_changes_of_the_adopted_unit(testbed, adopted):
 
 @under_load
 @pytest.mark.qualify("drills-etcd")
+@pytest.mark.parametrize("command", ["/opt/next/etcd", "/bin/sh -c 'exec /opt/next/etcd --max-wals=5'"], ids=["direct", "shell"])
+def test_the_etcd_that_the_adopted_unit_would_start_is_checked(testbed, adopted, command):
+    fleet, drop_in = testbed.cluster, f"/run/systemd/system/{ETCD}.d/next.conf"
+    before = fleet.processes()
+    for host in fleet.hosts:
+        host.run(["install", "-D", "/dev/stdin", "/opt/next/etcd"], input="#!/bin/sh\necho 'etcd Version: 3.7.5'\n")
+        host.run(["install", "-D", "-m", "644", "/dev/stdin", drop_in], input=f"[Service]\nExecStart=\nExecStart={command}\n")
+        sh(host, "systemctl daemon-reload")
+    assert "cannot be upgraded directly to 3.7" in fleet.operate("restart", status=3)
+    for host in fleet.hosts:
+        sh(host, f"rm -r {drop_in} /opt/next; systemctl daemon-reload")
+    assert fleet.processes() == before
+
+
+@under_load
+@pytest.mark.qualify("drills-etcd")
 def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
     fleet = testbed.cluster
+
+    def install_application(dependency):
+        text = f"[Unit]\nAfter={ETCD}\n{dependency}={ETCD}\n[Service]\nExecStart=/bin/sleep infinity\n"
+        for host in fleet.hosts:
+            host.run(["tee", f"/run/systemd/system/{APPLICATION}"], input=text)
+            sh(host, f"systemctl daemon-reload; systemctl start {APPLICATION}")
+        return [host.property(APPLICATION, "MainPID") for host in fleet.hosts]
+
+    # Patroni and kube-apiserver often have such units.
+    applications = install_application("BindsTo")
+    assert f"systemctl edit --full {APPLICATION}" in fleet.operate("migrate", "--to", "covey", status=3)
+    assert install_application("Requires") == applications
     forward = migrate(testbed, "covey")
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
@@ -117,6 +146,8 @@ def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
         # Starting the old unit by mistake must be harmless.
         host.run(["systemctl", "start", ETCD], check=False)
         expect(host.property(ETCD, "ActiveState") == "inactive", f"{host.name}: {ETCD} was started on Covey's data")
+    sh(fleet.hosts[0], "install -D /dev/null /var/lib/dpkg/info/etcd-server.postrm")
+    assert "purging the package etcd-server would DELETE" in fleet.operate("doctor", status=range(15))
     testbed.writer.wait_for_more(500, seconds=120)
     assert "to their own units" in fleet.operate("migrate", "--to", "etcd", status=3)
     back = migrate(testbed, "etcd", options=["--yes"])
@@ -124,6 +155,9 @@ def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")
         expect(states == ("inactive", "active"), f"{host.name}: {UNIT} and {ETCD} are {states}")
         expect(host.text("stat", "-c", "%U", f"{ETCD_DATA}/member") == "etcd", f"{host.name}: the data is not owned by the etcd user again")
+    assert [host.property(APPLICATION, "MainPID") for host in fleet.hosts] == applications
+    for host in fleet.hosts:
+        sh(host, f"systemctl stop {APPLICATION}; rm /run/systemd/system/{APPLICATION}; systemctl daemon-reload")
     print(f"{forward}; {back}; {NAME} runs under {ETCD} again")
 
 

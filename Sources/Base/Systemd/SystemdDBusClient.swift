@@ -91,7 +91,8 @@ package final class InhibitorLock {
 
     package func reload() throws(DBusError) { unsafe try call("Reload") { _ in 0 } }
     package func start(_ unit: String) throws(DBusError) { try job("StartUnit", unit) }
-    package func stop(_ unit: String) throws(DBusError) { try job("StopUnit", unit) }
+    /// Units that have `Requires=` or `PartOf=` on it keep running, because nothing would start them again.
+    package func stop(_ unit: String) throws(DBusError) { try job("StopUnit", unit, mode: "ignore-requirements") }
     package func restart(_ unit: String) throws(DBusError) { try job("RestartUnit", unit) }
 
     /// Resets the unit's failed state, in which systemd may refuse to start it.
@@ -117,10 +118,10 @@ package final class InhibitorLock {
     package func mask(_ unit: String) throws(DBusError) { try files("MaskUnitFiles", [unit], force: true) }
     package func unmask(_ unit: String) throws(DBusError) { try files("UnmaskUnitFiles", [unit], force: nil) }
 
-    private func job(_ method: String, _ unit: String) throws(DBusError) {
+    private func job(_ method: String, _ unit: String, mode: String = "replace") throws(DBusError) {
         unsafe try call(method) { message in
             let result = unsafe Self.append(message, unit)
-            return result < 0 ? result : unsafe Self.append(message, "replace")
+            return result < 0 ? result : unsafe Self.append(message, mode)
         }
     }
 
@@ -191,6 +192,46 @@ package final class InhibitorLock {
     package func hasFailedAssertion(_ unit: String) throws(DBusError) -> Bool {
         guard let path = try loadedPath(of: unit), try number(path, Self.unitInterface, "AssertResult", "b") == 0 else { return false }
         return try number(path, Self.unitInterface, "AssertTimestampMonotonic", "t") != 0
+    }
+
+    /// The loaded units that depend on this one, by a property such as `BoundBy`.
+    package func dependents(of unit: String, by property: String) throws(DBusError) -> [String] {
+        guard let path = try loadedPath(of: unit) else { return [] }
+        var error = unsafe sd_bus_error()
+        defer { unsafe sd_bus_error_free(&error) }
+        var list: UnsafeMutablePointer<UnsafeMutablePointer<CChar>?>?
+        let result = unsafe sd_bus_get_property_strv(bus, Service.systemd1.name, path, Self.unitInterface, property, &error, &list)
+        guard result >= 0 else { throw unsafe failure(result, error, property) }
+        return unsafe Self.take(list).sorted()
+    }
+
+    /// The words of the service's `ExecStart=`; empty if it has none.
+    package func commandLine(of unit: String) throws(DBusError) -> [String] {
+        guard let path = try query("LoadUnit", unit, returning: "o") else { return [] }
+        var error = unsafe sd_bus_error()
+        defer { unsafe sd_bus_error_free(&error) }
+        var reply: OpaquePointer?
+        defer { unsafe sd_bus_message_unref(reply) }
+        let (service, command) = ("org.freedesktop.systemd1.Service", "sasbttttuii")
+        var words: UnsafeMutablePointer<UnsafeMutablePointer<CChar>?>?
+        var result = unsafe sd_bus_get_property(bus, Service.systemd1.name, path, service, "ExecStart", &error, &reply, "a(\(command))")
+        if result >= 0 { result = unsafe sd_bus_message_enter_container(reply, CChar(UInt8(ascii: "a")), "(\(command))") }
+        if result >= 0 { result = unsafe sd_bus_message_enter_container(reply, CChar(UInt8(ascii: "r")), command) }
+        if result > 0 { result = unsafe sd_bus_message_skip(reply, "s") }
+        if result > 0 { result = unsafe sd_bus_message_read_strv(reply, &words) }
+        guard result >= 0 else { throw unsafe failure(result, error, "ExecStart") }
+        return unsafe Self.take(words)
+    }
+
+    /// Copies and frees a list of strings that ends with a null pointer.
+    private static func take(_ list: UnsafeMutablePointer<UnsafeMutablePointer<CChar>?>?) -> [String] {
+        defer { unsafe free(list) }
+        var all: [String] = []
+        while let next = unsafe list?[all.count] {
+            all.append(unsafe String(cString: next))
+            unsafe free(next)
+        }
+        return all
     }
 
     /// False for a unit that is not in use.

@@ -129,6 +129,7 @@ struct SimulatedPrograms: ProgramRunner, @unchecked Sendable {
     private var storage: Storage { agent.host.storage }
     private var world: World { agent.host.world }
 
+    func commandLine(of unit: String) -> [String] { [] }
     func firstLine(_ path: String) -> String? { agent.isAlive ? Program.firstLine(of: path, in: storage) : nil }
     func configurationError(_ path: String, configuration bytes: [UInt8], copiedTo directory: String) -> String? { nil }
 

@@ -1,6 +1,7 @@
 // A member that was set up without Covey: which files the agent writes for it, and how it moves to Covey's unit and back.
 
 import AgentProtocol
+import Glibc
 import JSON
 import Linux
 import TestSupport
@@ -74,6 +75,20 @@ import Testing
         #expect(try units.name("main") == "etcd.service")
         // A tmpfiles.d entry would change the data's owner to Covey's user at the next boot.
         #expect(try !FileSystem.exists(tmpfiles))
+    }
+
+    /// The package's upgrades close the directory to all but its owner.
+    @Test(.enabled(if: geteuid() == 0, "needs root"), arguments: [false, true])
+    func `the directory of Debian's package changes its owner with the data, unless it is shared`(_ isShared: Bool) throws {
+        let (path, etcd, covey): (String, UInt32, UInt32) = (directory + "/var/lib/etcd", 4710, 4711)
+        if isShared { try FileSystem.makeDirectories(path + "/events") }
+        _ = try LinuxDisk().setOwnerRecursively(path, user: etcd, group: etcd)
+        host.machine.serverAccount = ServerAccount { (covey, covey) }
+        backend.process = 0
+        try render(Self.walked)
+        #expect(try FileSystem.status(path).user == (isShared ? etcd : covey))
+        try render(Self.text)
+        #expect(try FileSystem.status(path).user == etcd)
     }
 
     @Test func `a fenced unit gets an unsatisfiable start condition, which unfencing removes`() throws {

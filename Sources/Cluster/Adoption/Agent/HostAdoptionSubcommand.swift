@@ -13,6 +13,7 @@ import Inventory
 import JSON
 import Linux
 import Rules
+import Systemd
 import YAML
 
 struct HostAdoptionSubcommand {
@@ -111,6 +112,10 @@ struct HostAdoptionSubcommand {
             controlGroups: try fields(path + "/cgroup", separator: 10),
             isMain: status.contains { $0.hasPrefix("PPid:") && $0.split(whereSeparator: \.isWhitespace).last == "1" })
         guard found.runsInSystemUnit else { throw Refusal(description: "it does not run in a system service or a static pod") }
+        if case .unit(let unit) = found.supervisor, directories.root.isEmpty {
+            let bus = try SystemdDBusClient()
+            found.boundUnits = try ["BoundBy", "RequisiteOf"].flatMap { try bus.dependents(of: unit, by: $0) }
+        }
         guard let file = found.filePath else { return (found, user) }
         do {
             // Use the process's view of the file system, which may be a container's.

@@ -87,6 +87,7 @@ package struct AdoptedUnit {
             try machine.makeParentTraversable(of: place)
             try chownRecursively(place, owner.user, owner.group)
         }
+        try PackageDirectory(machine, data: dataDirectories[0])?.give(to: owner.user)
     }
 
     /// To the user the unit runs as.
@@ -99,6 +100,7 @@ package struct AdoptedUnit {
                 "\(ownerRecord) on \(machine.name) does not record the data's original owner; write the numeric user and group IDs into it")
         }
         for place in dataDirectories { try chownRecursively(place, ids[0], ids[1]) }
+        try PackageDirectory(machine, data: dataDirectories[0])?.give(to: ids[0])
         try machine.perform { try machine.disk.remove(ownerRecord) }
     }
 

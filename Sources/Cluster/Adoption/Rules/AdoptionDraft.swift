@@ -198,6 +198,12 @@ package struct AdoptionDraft: Sendable, Equatable {
         } else if case .other(let what) = process.supervisor {
             refusals.append("\(name) is run by \(what), not by a systemd service; create a service that starts it at boot")
         }
+        // Covey's unit takes the place of the member's own, which then stays inactive.
+        for bound in process.boundUnits.map(\.reported) where !Inventory.Host.sharedUnits.contains(member.unit ?? "") {
+            refusals.append(
+                "\(bound) on \(name) has BindsTo= or Requisite= on etcd's unit, so a migration would END that service. Change that to "
+                    + "Wants=, which needs no restart: systemctl edit --full \(bound)")
+        }
         files(member)
         noteExtraFlags(member)
     }
@@ -449,3 +455,11 @@ private func portNumber(_ url: MemberURL) -> UInt16? {
 
 /// Nil for an invalid URL, which callers ignore.
 private func url(_ text: String) -> MemberURL? { try? URLList.parseOne(text) }
+
+extension AdoptionDraft {
+    /// Where Debian's etcd-server keeps its data.
+    package static let packageDirectory = "/var/lib/etcd"
+    package static let purgeScript = "/var/lib/dpkg/info/etcd-server.postrm"
+    package static let purgeDanger = "purging the package etcd-server would DELETE the member's data in \(packageDirectory)"
+    package static let purgeAdvice = "once you no longer need etcd: apt-get remove etcd-server; rm \(purgeScript)"
+}

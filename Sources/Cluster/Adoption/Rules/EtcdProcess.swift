@@ -30,6 +30,8 @@ package struct EtcdProcess: Sendable, Equatable {
     package var isMain: Bool
     /// Why some details could not be read; empty if all could.
     package var problem = ""
+    /// The units that have `BindsTo=` or `Requisite=` on its service, and cannot run without it.
+    package var boundUnits: [String] = []
 
     package init(
         binary: String, arguments: [String], environment: [String] = [], file: [String: String]? = nil, controlGroups: [String] = [],
@@ -132,6 +134,7 @@ package struct EtcdProcess: Sendable, Equatable {
             .init("environment", .array(environment.map { .string($0) })),
             .init("controlGroups", .array(controlGroups.map { .string($0) })), .init("isMain", .bool(isMain)),
             .init("problem", .string(problem)),
+            .init("boundUnits", .array(boundUnits.map { .string($0) })),
         ]
         if let file {
             members.append(.init("file", .object(file.sorted { $0.key < $1.key }.map { .init($0.key, .string($0.value)) })))
@@ -150,5 +153,6 @@ package struct EtcdProcess: Sendable, Equatable {
         self.init(
             binary: binary, arguments: arguments, environment: environment, file: file, controlGroups: controlGroups, isMain: isMain,
             problem: json["problem"]?.string ?? "")
+        boundUnits = texts("boundUnits") ?? []
     }
 }

@@ -108,6 +108,9 @@ package struct MemberFiles {
             }
             try machine.chownToServer(machine.paths.root + parent)
         }
+        if inventory.adoptedUnit(of: machine.name) == nil, try AdoptedUnit(machine).name == nil, let owner = machine.serverOwner {
+            try PackageDirectory(machine, data: data)?.give(to: owner.user)
+        }
         // systemd creates the default directory, but not the access to a new disk that is mounted above it.
         if !isOwn, try machine.exists(FileSystem.parent(of: data)) { try machine.makeParentTraversable(of: data) }
     }

@@ -28,7 +28,7 @@ package struct PreflightChecks {
         var response = AgentPB.DescribeResponse(
             host: machine.name, version: ReleaseVersion.covey, machineId: firstLine("/etc/machine-id"), kernel: kernel,
             supervisor: machine.backend.name, wallClock: Int64(clamping: machine.runtime.wall))
-        if !request.binary.isEmpty { response.engineVersion = engineVersion(request.binary) }
+        if !request.binary.isEmpty { response.engineVersion = engineVersion(try adoptedBinary() ?? request.binary) }
         response.binaryDigest = machine.packageDigest
         response.isUnpackaged = try !machine.perform { try machine.disk.entryExists(machine.paths.packageMarker) }
         response.isAgentOutdated = bestEffort { try machine.disk.linkTarget("/proc/self/exe") }?.hasSuffix(" (deleted)") == true
@@ -70,6 +70,9 @@ package struct PreflightChecks {
             checks += [units] + linkedStateDirectory() + closedDirectories(above: directories) + directories.flatMap(hiddenTarget)
         }
         checks.append(executableMountCheck())
+        if machine.inventory?.engine == .covey, let warning = try PackageDirectory(machine, data: data)?.purgeWarning() {
+            checks.append(warning)
+        }
         if let inventory = machine.inventory, let problem = try MemberFiles.problem(withParentOfLog: inventory, machine) {
             checks.append(check("data.log", request.triesStart ? .fail : .warn, problem))
         }
@@ -328,6 +331,18 @@ package struct PreflightChecks {
             .refused,
             "\(binary) on \(machine.name) is not a working \(EtcdUpgradeCheck.known); install it (apt install etcd-server), or set "
                 + "spec.server.binary to another binary")
+    }
+
+    /// The etcd that an adopted member's own unit starts, directly or through a shell. It need not be the inventory's: an upgrade may have
+    /// edited the unit, or moved a link.
+    private func adoptedBinary() throws(AgentError) -> String? {
+        guard let unit = machine.inventory?.hosts.first(where: { $0.name == machine.name })?.unit else { return nil }
+        return try machine.perform {
+            let words = try machine.environment.programs.commandLine(of: unit).flatMap { $0.split { " \"';".contains($0) } }
+            return try words.map(String.init).filter { $0.hasPrefix("/") && $0.hasSuffix("/etcd") }.first {
+                try machine.disk.statusIfExists($0).map { $0.isRegularFile && $0.mode & 0o100 != 0 } == true
+            }
+        }
     }
 
     /// For example `3.5.1`; empty when the binary does not run or is not an etcd of these versions.

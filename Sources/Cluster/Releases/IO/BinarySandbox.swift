@@ -11,10 +11,13 @@ import Glibc
 import Linux
 import Primitives
 import Rules
+import Systemd
 
 /// The programs that an agent runs. All functions block; `BinarySandbox` and `OfflineToolRunner` document them.
 package protocol ProgramRunner: Sendable {
     func firstLine(_ path: String) -> String?
+    /// The words with which systemd would start a service now; empty without systemd.
+    func commandLine(of unit: String) throws -> [String]
     func configurationError(_ path: String, configuration bytes: [UInt8], copiedTo directory: String) throws(PKIError) -> String?
     func runOfflineTool(_ binary: String, _ words: [String], writing directories: [String], as owner: OfflineToolRunner.Account?)
         -> OfflineToolRunner.Response
@@ -27,6 +30,8 @@ package enum BinarySandbox: ProgramRunner {
     case unit
 
     private static let seconds: UInt64 = 10
+
+    package func commandLine(of unit: String) throws -> [String] { self == .unit ? try SystemdDBusClient().commandLine(of: unit) : [] }
 
     /// The first line of `--version`; nil if the binary does not run, times out or fails.
     package func firstLine(_ path: String) -> String? {

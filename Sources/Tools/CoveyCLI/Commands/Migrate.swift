@@ -132,6 +132,9 @@ private struct MigrationPlan {
         if hosts.count == 2 {
             text += "The cluster needs both of its members for quorum, so writes are unavailable while each one is converted.\n"
         }
+        if engine == "covey", (wanted.dataDirectory + "/").hasPrefix(AdoptionDraft.packageDirectory + "/") {
+            text += "! The data stays in its directory. On Debian, \(AdoptionDraft.purgeDanger); \(AdoptionDraft.purgeAdvice)\n"
+        }
         for note in fit.notes { text += "After the migration, \(note)\n" }
         if engine == "covey", !isIrreversible { text += "Afterwards, \(await Self.wayBack(from: engine, session))\n" }
     }
