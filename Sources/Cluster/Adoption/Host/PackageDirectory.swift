@@ -12,7 +12,8 @@ struct PackageDirectory {
     /// Nil unless the member's data is in that directory.
     init?(_ machine: Machine, data: String) {
         guard MountTable.isPath(data, within: machine.paths.root + AdoptionDraft.packageDirectory) else { return nil }
-        (self.machine, self.data) = (machine, data)
+        self.machine = machine
+        self.data = data
     }
 
     private var path: String { machine.paths.root + AdoptionDraft.packageDirectory }

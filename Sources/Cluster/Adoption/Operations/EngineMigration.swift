@@ -131,7 +131,7 @@ package struct EngineMigration: Procedure {
         }
     }
 
-    /// Waits for the soak time, or until the member refuses a client. Nobody can list the clients' certificates, so nothing tells earlier.
+    /// Waits for the soak time, or until the member refuses a client. The clients' certificates cannot be checked in advance.
     private func watchClients(of name: String, _ operation: OpenOperation) async throws(OperationError) -> OperationError? {
         let end = operation.runtime.deadline(operation.environment.soak)
         while operation.runtime.monotonic < end {

@@ -11,7 +11,9 @@ package struct MigrationGate {
     private let target: Inventory
 
     package init(_ coordinator: Coordinator, _ view: ClusterView, to target: Inventory) {
-        (self.coordinator, self.view, self.target) = (coordinator, view, target)
+        self.coordinator = coordinator
+        self.view = view
+        self.target = target
     }
 
     private var voters: [String] { (view.ledger?.voters ?? []).map(\.name) }

@@ -44,7 +44,10 @@ package struct ServerAccount: Sendable {
     package init(
         find: @escaping @Sendable () -> (user: UInt32, group: UInt32)?,
         hasFurtherAccess: @escaping @Sendable (String) throws(SystemError) -> Bool = { _ in false }
-    ) { (self.find, self.hasFurtherAccess) = (find, hasFurtherAccess) }
+    ) {
+        self.find = find
+        self.hasFurtherAccess = hasFurtherAccess
+    }
 
     /// For changes: the server could not read a file that is written while the account is missing.
     func require() throws(AgentError) -> (user: UInt32, group: UInt32) {
