@@ -253,12 +253,21 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
 
     @Test(arguments: [
         ("--feature-gates=InitialCorruptCheck=true", false), ("--feature-gates=LeaseCheckpoint=true", true), ("--metrics=basic", false),
-        ("--metrics=extensive", true),
+        ("--metrics=extensive", true), ("--discovery-srv=example.org", false), ("--initial-election-tick-advance=false", true),
     ])
     func `a flag is reported unless a new member would have the same value`(_ argument: String, _ isReported: Bool) {
         var members = Self.three
         members[0].process?.arguments = [argument]
         #expect(AdoptionDraft("main", members).remarks.contains { $0.hasPrefix("kv1 also has") } == isReported)
+    }
+
+    @Test(arguments: [false, true])
+    func `a leftover flag that would remove all other members is refused`(isOn: Bool) {
+        var members = Self.three
+        members[0].process?.arguments = ["--force-new-cluster=\(isOn)"]
+        let draft = AdoptionDraft("main", members)
+        #expect(draft.refusals.map { $0.hasPrefix("kv1 has --force-new-cluster") } == (isOn ? [true] : []))
+        #expect(!draft.remarks.contains { $0.hasPrefix("kv1 also has") })
     }
 
     @Test func `a separate port for HTTP is refused`() {

@@ -267,10 +267,19 @@ package struct AdoptionDraft: Sendable, Equatable {
     /// Flags that need a remark unless they have the value with which Covey starts a member.
     private static let usualValues = [
         "metrics": "basic", "enable-grpc-gateway": "true", "strict-reconfig-check": "true", "feature-gates": "InitialCorruptCheck=true",
+        "proxy": "off",
     ]
 
     private mutating func noteExtraFlags(_ member: Member) {
-        let others = member.settings.filter { !Self.known.contains($0.key) && Self.usualValues[$0.key] != $0.value }.keys.sorted()
+        // A reserved flag is refused here, or has no effect once a member has data. No override may have it.
+        let others = member.settings.filter {
+            !Self.known.contains($0.key) && Self.usualValues[$0.key] != $0.value && !LocalOverride.isReservedForInventory("", $0.key)
+        }.keys.sorted()
+        if member.isOn("force-new-cluster") {
+            refusals.append(
+                "\(member.name) has --force-new-cluster, so its next start would REMOVE all other members. Delete the flag from its unit "
+                    + "or configuration, and only then restart it")
+        }
         for flag in others where flag.hasSuffix("crl-file") && member.settings[flag] != "" {
             refusals.append(
                 "\(member.name) has --\(flag), and Covey would accept the certificates in that list again. Remove the flag once they have "

@@ -63,18 +63,19 @@ package struct LocalOverride: Sendable, Equatable {
         }
         if isReservedForInventory(section, key) {
             throw Refusal(
-                description: "\(file):\(value.place.line): \(name) affects the member's identity or addresses; set it in "
-                    + "the inventory, not here")
+                description: "\(file):\(value.place.line): \(name) affects the member's identity or addresses, which come from the "
+                    + "inventory; delete it")
         }
         return LocalOverride(file: file, section: section, key: key, yaml: try yaml(file, name, value))
     }
 
     /// Settings on which the agent, the other members or certificates depend. Only the inventory may set them.
-    private static func isReservedForInventory(_ section: String, _ key: String) -> Bool {
+    package static func isReservedForInventory(_ section: String, _ key: String) -> Bool {
         if section.hasSuffix("-transport-security") {
             return ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "auto-tls"].contains(key)
         }
-        return ["name", "data-dir", "wal-dir", "force-new-cluster", "client-admission-file"].contains(key) || key.hasPrefix("initial-")
+        return ["name", "data-dir", "wal-dir", "force-new-cluster", "client-admission-file"].contains(key)
+            || key.hasPrefix("initial-") && key != "initial-election-tick-advance"
             || key.hasSuffix("-urls") || key.hasPrefix("discovery")
     }
 
