@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import signal
 import socket
 
@@ -290,6 +291,19 @@ def test_full_store_is_recovered_and_gets_a_larger_quota(env, directory):
     operator.ctl("alarm", "disarm")
     operator.run("sh", "-c", "covey ctl put full < value", variables=operator.client_variables())
     operator.wait_until_healthy()
+
+
+@pytest.mark.qualify("operations-failures")
+def test_data_that_only_the_running_servers_still_have_is_rescued(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+    operator = cluster.operator
+    for host in cluster.voters:
+        shutil.rmtree(host.data / "member")
+    until(lambda: "snapshot save" in str(operator.status()["remedies"][:1]), "no snapshot is advised", lambda: str(operator.status()))
+    for advice in operator.status()["remedies"][:2]:
+        operator.follow(advice)
+    operator.wait_until_healthy()
+    operator.expect_keys()
 
 
 @pytest.mark.qualify("operations-failures")

@@ -107,6 +107,7 @@ package enum Remedy: Sendable, Hashable, CustomStringConvertible {
         case disarmAlarms, firstWrite, listMembers, setQuota
         case enableDowngrade(version: String)
         case addUser(String)
+        case saveSnapshot(endpoint: String)
     }
 
     package enum OfflineCommand: Sendable, Hashable {
@@ -261,6 +262,7 @@ extension Remedy.ClientCommand {
         switch self {
         case .disarmAlarms: "alarm disarm"
         case .firstWrite: "put greeting hello"
+        case .saveSnapshot(let endpoint): "snapshot save rescued.db --endpoints=\(ShellQuoting.quoted(endpoint))"
         case .listMembers: "member list"
         case .setQuota: "quota set PREFIX SIZE"
         case .enableDowngrade(let version): "downgrade enable \(version)"

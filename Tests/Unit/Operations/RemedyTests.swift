@@ -38,6 +38,7 @@ import Testing
     ]
     private static let ofClients: [Remedy.ClientCommand] = [
         .disarmAlarms, .firstWrite, .listMembers, .setQuota, .enableDowngrade(version: "3.5"), .addUser("ann"),
+        .saveSnapshot(endpoint: "https://10.0.0.1:2379"),
     ]
     private static let offline = [.verify, .acceptDamage, .importIntoNewDirectory].map { Remedy.offline($0, directory: "data") }
     private static let all =

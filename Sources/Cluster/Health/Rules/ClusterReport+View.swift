@@ -94,6 +94,10 @@ extension ClusterReport {
             // An unresponsive server may only be starting.
             if symptom.remedies == [.rollBack], !view.crashingVoters.isEmpty { prioritize(symptom) }
         }
+        if let symptom = view.lastCopy {
+            add(symptom)
+            prioritize(symptom)
+        }
         // A restore loses data, so it comes after everything that may bring a host back.
         if rows.filter(\.isVoter).allSatisfy(\.isUnknown) {
             advise(.quorumUnknown, "if all hosts are lost", [view.record?.openOperation?.repeatedRestore ?? .restore])

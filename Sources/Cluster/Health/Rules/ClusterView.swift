@@ -127,6 +127,16 @@ package struct ClusterView: Sendable {
         throw Refusal("HOSTS", "\(host) lacks a part of Covey's installation", "To restore it", .enroll(host: host))
     }
 
+    /// A server keeps its deleted files open. If no host has any others, a rebuild or a restart would end the only copy.
+    var lastCopy: Symptom? {
+        let voters = record?.inventory.inventory.voters ?? []
+        guard voters.allSatisfy({ agents[$0.name]?.has(.data) == true }),
+            let host = voters.first(where: { members[$0.name]?.isHealthy == true })
+        else { return nil }
+        let text = "only the running servers still have the data. STOP NONE of them. Save a snapshot at once, and then restore it"
+        return Symptom(.advice, .healthy, text, [.client(.saveSnapshot(endpoint: host.clientURL)), .restoreBackup("rescued.db")])
+    }
+
     /// The members whose data another engine than the inventory's has written, as an unfinished migration leaves them.
     package func membersOfOtherEngine(than inventory: Inventory) -> [String] {
         (ledger?.members ?? []).map(\.name).filter { name in
