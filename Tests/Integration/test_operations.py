@@ -515,6 +515,9 @@ def test_a_migrated_member_that_refuses_a_client_is_reverted(env, directory):
         return [host for host in cluster.voters if (host.data / "member/covey.json").exists()]
     migration = operator.start("migrate", "--to", "covey", "--yes", "--soak", "10m")
     migration.wait_for("[ok ] 1/")
+    # An interruption does not end the member's probation.
+    migration.kill()
+    migration = operator.start("op", "resume", "--yes")
     assert not migrated()[0].accepts("client", client)
     migration.wait(1)
     assert "has refused clients that etcd may accept: certificate's extended key usage" in migration.output
@@ -571,13 +574,30 @@ def test_a_store_that_has_grown_during_a_migration_needs_a_larger_quota(env, dir
     migration.wait_for("[ok ] 1/")
     migration.kill()
     put_values(cluster.n1, 9000, size=4000)
+    paused = next(host for host in cluster.voters if (host.data / "member/covey.json").exists()).server_pid()
+    os.kill(paused, signal.SIGSTOP)
     assert "QUOTA" in operator.covey("op", "abort", "--yes", code=1)
+    os.kill(paused, signal.SIGCONT)
+    until(lambda: operator.status()["votersHealthy"] == 3, "the member does not serve again")
     advice = re.search(r"raise spec.storage.quota to (\w+)", operator.covey("migrate", "--to", engine, "--yes", code=3).output)
     operator.configure(storage="{maxFsyncP99: 1s, quota: %s}" % advice[1])
     operator.covey("migrate", "--to", engine, "--yes", "--soak", "0s")
     operator.ctl("put", "still", "writable")
     operator.wait_until_healthy()
     assert "Nothing to do" in operator.covey("apply")
+
+
+@pytest.mark.qualify("operations")
+def test_no_member_is_stopped_for_a_server_that_would_refuse_its_overrides(env, directory):
+    cluster = Deployment(env, directory, server=server_setting(env, "etcd35")).bootstrap()
+    operator, servers = cluster.operator, cluster.server_pids()
+    overrides = cluster.n2.root / "etc/covey/main/server.d/own.yaml"
+    overrides.parent.mkdir(exist_ok=True)
+    for setting in ("proxy: readonly", "discovery-srv: example.org"):
+        overrides.write_text(setting + "\n")
+        assert setting.split(":")[0] in operator.covey("migrate", "--to", "covey", "--yes", code=3)
+    assert "discovery-srv" in operator.covey("member", "rebuild", "n2", "--yes", code=3)
+    assert cluster.server_pids() == servers
 
 
 @pytest.mark.thorough

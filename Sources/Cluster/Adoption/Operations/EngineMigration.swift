@@ -100,34 +100,43 @@ package struct EngineMigration: Procedure {
     private func migrating(among names: Set<String>, _ operation: OpenOperation, mayRevert: Bool) async throws(OperationError) -> [Phase] {
         let view = await operation.observe()
         let (wanted, behind) = (operation.inventory.engine.name, Self.pendingMembers(view, operation.inventory).intersection(names))
-        guard !behind.isEmpty else { return [.unlisted { operation.console.log("all members already run \(wanted)") }] }
+        let checksClients = mayRevert && wanted == "covey" && !options.overrides.checks.contains(SafetyCheck.certificates.rawValue)
+        // An interruption must not cut a member's probation short.
+        let interrupted = operation.hosts(past: "rejoin").filter {
+            checksClients && !behind.contains($0) && !operation.hasPassed("soak \($0)")
+        }
+        let resumed = interrupted.map { probation(of: $0, revertingTo: nil, operation) }
+        guard !behind.isEmpty else { return resumed + [.unlisted { operation.console.log("all members already run \(wanted)") }] }
         let releases = try await ReleaseDistributor(operation).stage(operation.voters)
         let order = try MemberRestarter(operation).order(behind, view)
-        return order.flatMap { name -> [Phase] in
-            let what =
-                order.count == 1
-                ? "serves" : name == view.leader ? "leader, after transferring leadership" : "healthy, data matches the other members"
-            let previous = view.agents[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
-            let change = Phase("\(name) from \(wanted == "covey" ? "etcd" : "covey") to \(wanted)", what) {
-                try await checkGate(for: name, to: operation.inventory, operation)
-                do throws(OperationError) {
-                    try await convert(name, into: releases[name], operation)
-                    try await compareData(operation)
-                } catch {
-                    guard mayRevert, error.isMemberBroken || error.cause == .stepRefused else {
-                        throw OperationError(.stopped, text: error.text)
+        return resumed
+            + order.flatMap { name -> [Phase] in
+                let what =
+                    order.count == 1
+                    ? "serves" : name == view.leader ? "leader, after transferring leadership" : "healthy, data matches the other members"
+                let previous = view.agents[name].flatMap { $0.activeRelease.isEmpty ? nil : $0.activeRelease }
+                let change = Phase("\(name) from \(wanted == "covey" ? "etcd" : "covey") to \(wanted)", what) {
+                    try await checkGate(for: name, to: operation.inventory, operation)
+                    do throws(OperationError) {
+                        try await convert(name, into: releases[name], operation)
+                        try await compareData(operation)
+                    } catch {
+                        guard mayRevert, error.isMemberBroken || error.cause == .stepRefused else {
+                            throw OperationError(.stopped, text: error.text)
+                        }
+                        try await revert(name, into: previous, after: error, operation)
                     }
-                    try await revert(name, into: previous, after: error, operation)
                 }
+                if checksClients { return [change, probation(of: name, revertingTo: previous, operation)] }
+                let soak = Phase.unlisted { try await operation.runtime.pause(operation.environment.soak, before: "the next member") }
+                return [change] + (name == order.last ? [] : [soak])
             }
-            let checksClients = mayRevert && wanted == "covey" && !options.overrides.checks.contains(SafetyCheck.certificates.rawValue)
-            let soak = Phase.unlisted { try await operation.runtime.pause(operation.environment.soak, before: "the next member") }
-            guard checksClients else { return [change] + (name == order.last ? [] : [soak]) }
-            let probation = Phase.unlisted {
-                guard let refusal = try await watchClients(of: name, operation) else { return }
-                try await revert(name, into: previous, after: refusal, operation)
-            }
-            return [change, probation]
+    }
+
+    private func probation(of name: String, revertingTo release: String?, _ operation: OpenOperation) -> Phase {
+        .unlisted {
+            guard let refusal = try await watchClients(of: name, operation) else { return try await operation.pass("soak \(name)") }
+            try await revert(name, into: release, after: refusal, operation)
         }
     }
 

@@ -1,8 +1,10 @@
 // Decides whether members may change their engine now. No member is stopped without it, be it in a migration, a revert or an abort,
-// because the installed etcd, the cluster's version and the store's size can all change while the cluster has both engines.
+// because the installed etcd, the cluster's version, the store's size and the local overrides can all change meanwhile (ADR 58).
 
 import Advice
+import AgentProtocol
 import Inventory
+import Protobuf
 import Rules
 
 package struct MigrationGate {
@@ -22,11 +24,19 @@ package struct MigrationGate {
     package func check(_ names: [String], isOnTrial: Bool = false) async throws(OperationError) {
         let changing = names.filter { view.agents[$0]?.engine != target.engine.name || view.members[$0]?.isHealthy != true }
         guard !changing.isEmpty else { return }
-        let isServing = changing.contains { view.members[$0]?.isHealthy == true }
-        if let obstacle = try await versionObstacle(for: changing, isFailedTrial: isOnTrial && !isServing) {
+        let isFailedTrial = isOnTrial && !changing.contains { view.members[$0]?.isHealthy == true }
+        if let obstacle = try await versionObstacle(for: changing, isFailedTrial: isFailedTrial) {
             throw OperationError(.refused, text: "ENGINE: \(obstacle)")
         }
-        if isServing { try checkQuota() }
+        if !isFailedTrial { try checkQuota() }
+        for name in changing { try await checkSettings(on: name) }
+    }
+
+    private func checkSettings(on name: String) async throws(OperationError) {
+        let request = AgentPB.DescribeRequest(engine: target.engine.name)
+        do throws(OperationError) {
+            let _: AgentPB.DescribeResponse = try await coordinator.agents.call(name, RPC.Agent.describe, request)
+        } catch { throw OperationError(.refused, text: "SETTINGS: \(error.text)") }
     }
 
     private func versionObstacle(for names: [String], isFailedTrial: Bool) async throws(OperationError) -> String? {

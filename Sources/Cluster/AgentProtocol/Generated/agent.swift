@@ -3068,11 +3068,12 @@ package enum AgentPB {
         package var binary: String = ""
         package var portAddresses: [String] = []
         package var triesStart: Bool = false
+        package var engine: String = ""
 
         package init() {}
         package init(
             cluster: String = "", ports: [UInt64] = [], address: String = "", dataDirectory: String = "", measureDisk: Bool = false,
-            binary: String = "", portAddresses: [String] = [], triesStart: Bool = false
+            binary: String = "", portAddresses: [String] = [], triesStart: Bool = false, engine: String = ""
         ) {
             self.cluster = cluster
             self.ports = ports
@@ -3082,6 +3083,7 @@ package enum AgentPB {
             self.binary = binary
             self.portAddresses = portAddresses
             self.triesStart = triesStart
+            self.engine = engine
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -3095,12 +3097,14 @@ package enum AgentPB {
                 case 6: try reader.read(&binary)
                 case 7: try reader.read(&portAddresses)
                 case 8: try reader.read(&triesStart)
+                case 9: try reader.read(&engine)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(9, engine)
             writer.field(8, triesStart)
             writer.field(7, portAddresses)
             writer.field(6, binary)
@@ -3122,6 +3126,7 @@ package enum AgentPB {
                 FieldDescriptor(6, "binary", .string),
                 FieldDescriptor(7, "port_addresses", .string, .repeated),
                 FieldDescriptor(8, "tries_start", .bool),
+                FieldDescriptor(9, "engine", .string),
             ])
     }
 

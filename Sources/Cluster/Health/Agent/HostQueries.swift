@@ -20,6 +20,7 @@ enum DescribeQuery: AgentQuery {
         }
         let diskSpeed: DiskSpeedTest.Outcome? = if let directory { await agent.diskSpeedTest.run(in: directory) } else { nil }
         return try await agent.run { host throws(AgentError) in
+            if !request.engine.isEmpty { try host.files.checkSettings(forEngine: request.engine) }
             var response = try host.checks.describe(request, diskSpeed: diskSpeed)
             if !request.cluster.isEmpty, let count = host.measurements.replacedLibraries {
                 response.checks.append(host.checks.libraries(count))

@@ -152,6 +152,8 @@ package struct MemberFiles {
 
     /// A file that the server would refuse is not written, because the member would be gone after its next start.
     package func checkSettings(_ inventory: Inventory, _ files: [RenderedFile], forNextStart: Bool = false) throws(AgentError) {
+        // An adopted unit does not use the overrides, which may be meant for a migration.
+        guard inventory.adoptedUnit(of: machine.name) == nil else { return }
         var text = files.first { $0.path.hasSuffix("/server.yaml") }?.text
         if inventory.engine.binary != nil {
             let overrides = try machine.perform { try LocalOverride.all(on: machine) }
@@ -167,6 +169,15 @@ package struct MemberFiles {
                 + "\(machine.paths.localSettingsDirectory) on that host")
     }
 
+    /// Renders the files for another engine, and writes nothing.
+    package func checkSettings(forEngine engine: String) throws(AgentError) {
+        guard let record = try machine.record(), let ledger = record.membership else {
+            throw AgentError(.refused, "\(machine.name) has no record of \(machine.cluster)")
+        }
+        let inventory = try machine.perform { try record.inventory.withEngine(engine).inventory }
+        try checkSettings(inventory, try rendered(inventory, machine.entry(in: inventory), ledger, forNextStart: true), forNextStart: true)
+    }
+
     /// etcd ignores unknown keys without a word, which would lift a restriction to certain certificates.
     private func checkEtcdReads(_ overrides: [LocalOverride], _ inventory: Inventory, forNextStart: Bool) throws(AgentError) {
         for setting in overrides {
@@ -177,8 +188,7 @@ package struct MemberFiles {
             if setting.key.hasPrefix("allowed-"), !setting.yaml.hasPrefix("[") {
                 throw AgentError(.refused, "etcd needs a list for \(setting.key) in \(machine.displayPath(setting.file)): [NAME]")
             }
-            // An adopted unit does not use the overrides, which may be meant for a migration.
-            guard forNextStart, setting.key.hasPrefix("allowed-"), inventory.adoptedUnit(of: machine.name) == nil else { continue }
+            guard forNextStart, setting.key.hasPrefix("allowed-") else { continue }
             if let version = ClusterVersion(try nextVersion(inventory)), version < ClusterVersion(3, 5, 15) {
                 throw AgentError(.refused, "\(ignored). Upgrade to etcd 3.5.15 or later, or migrate to Covey")
             }

@@ -76,6 +76,11 @@ package struct PreflightChecks {
         if let inventory = machine.inventory, let problem = try MemberFiles.problem(withParentOfLog: inventory, machine) {
             checks.append(check("data.log", request.triesStart ? .fail : .warn, problem))
         }
+        if request.triesStart {
+            do throws(LocalOverride.Refusal) { _ = try LocalOverride.all(on: machine) } catch {
+                checks.append(check("server.settings", .fail, error.description))
+            }
+        }
         // The other checks name their causes more precisely. A slow disk does not prevent a start.
         if request.triesStart, !checks.contains(where: { $0.verdict == .fail && $0.name != "disk.fdatasync" }) {
             checks += try trialStart()

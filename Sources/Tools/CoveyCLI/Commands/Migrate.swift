@@ -135,6 +135,11 @@ private struct MigrationPlan {
         if engine == "covey", (wanted.dataDirectory + "/").hasPrefix(AdoptionDraft.packageDirectory + "/") {
             text += "! The data stays in its directory. On Debian, \(AdoptionDraft.purgeDanger); \(AdoptionDraft.purgeAdvice)\n"
         }
+        if engine == "covey", view.record?.inventory.inventory.hasAdoptedUnits == true {
+            text +=
+                "! Settings of the units themselves, such as limits, address filters and ExecStartPre=, do not carry over. Repeat those "
+                + "that you need first: systemctl edit covey-server@\(wanted.name)\n"
+        }
         for note in fit.notes { text += "After the migration, \(note)\n" }
         if engine == "covey", !isIrreversible { text += "Afterwards, \(await Self.wayBack(from: engine, session))\n" }
     }

@@ -33,6 +33,7 @@ struct CheckRemedies {
         case "releases.exec": "server binaries are run from there: mount -o remount,exec that file system, and correct /etc/fstab"
         case "listen.address": "correct it in \(file.path), or if the host is behind NAT, set spec.network.listen: 0.0.0.0"
         case "data.package": AdoptionDraft.purgeAdvice
+        case "server.settings": "correct that file on \(host)"
         case "systemd.bus": "the agent must reach systemd over the system bus"
         case "engine.binary": "apt install etcd-server, or set spec.server.binary to another binary"
         case "member.libraries": Remedy.restart(host: host).command(file: file.path)
