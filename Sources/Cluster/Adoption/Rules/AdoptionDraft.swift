@@ -273,7 +273,8 @@ package struct AdoptionDraft: Sendable, Equatable {
     private mutating func noteExtraFlags(_ member: Member) {
         // A reserved flag is refused here, or has no effect once a member has data. No override may have it.
         let others = member.settings.filter {
-            !Self.known.contains($0.key) && Self.usualValues[$0.key] != $0.value && !LocalOverride.isReservedForInventory("", $0.key)
+            !$0.value.isEmpty && !Self.known.contains($0.key) && Self.usualValues[$0.key] != $0.value
+                && !LocalOverride.isReservedForInventory("", $0.key)
         }.keys.sorted()
         if member.isOn("force-new-cluster") {
             refusals.append(

@@ -91,6 +91,8 @@ package struct EtcdProcess: Sendable, Equatable {
         let parts = path.split(separator: ".", maxSplits: 1).map(String.init)
         guard parts.count == 2 else { return path }
         switch parts[0] {
+        case "client-transport-security" where parts[1].hasPrefix("allowed-"): return "client-cert-" + parts[1]
+        case "peer-transport-security" where parts[1].hasPrefix("allowed-"): return "peer-cert-" + parts[1]
         case "client-transport-security": return parts[1]
         case "peer-transport-security": return parts[1] == "crl-file" ? "peer-crl-file" : "peer-" + parts[1]
         default: return path
