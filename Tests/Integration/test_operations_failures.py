@@ -300,8 +300,10 @@ def test_data_that_only_the_running_servers_still_have_is_rescued(env, directory
     for host in cluster.voters:
         shutil.rmtree(host.data / "member")
     until(lambda: "snapshot save" in str(operator.status()["remedies"][:1]), "no snapshot is advised", lambda: str(operator.status()))
-    for advice in operator.status()["remedies"][:2]:
-        operator.follow(advice)
+    report = operator.status()
+    assert "rebuild" not in str(report["remedies"] + report["reasons"])
+    operator.follow(report["remedies"][0])
+    operator.follow(re.search(r"`(covey restore .*?)`", str(report))[1])
     operator.wait_until_healthy()
     operator.expect_keys()
 

@@ -1,14 +1,17 @@
 """Disaster recovery while the members still run under their own unit, whose user owns the data."""
 
 import re
+import subprocess
 
 import pytest
 
 from drills.adoption import ETCD, ETCD_DATA
+from drills.backups import enable_backups
 from drills.cluster import NAME
 from drills.recovery import stored, write
 from drills.site import sh
 from drills.suites import ADOPTED_ONCE, runs_on
+from systemdlab.processes import until
 from test_adoption import adopt_and_check
 
 pytestmark = runs_on(ADOPTED_ONCE)
@@ -42,3 +45,47 @@ def test_an_adopted_cluster_is_recovered(cluster, loss):
     fleet.operate("member", "add", re.findall(r"covey member add (\w+)", output)[-1], "--yes")
     fleet.wait_status_healthy()
     assert stored(fleet, b"before").keys() == keys.keys()
+
+
+@pytest.mark.parametrize("procedure", ["restore", "replacement"])
+def test_the_adoption_is_repeated_after_one_of_etcds_own_procedures(cluster, options, procedure):
+    fleet, snapshot = cluster, cluster.directory / "before.db"
+    adopt_and_check(fleet)
+    enable_backups(fleet)
+    keys = write(fleet, b"before")
+    if procedure == "restore":
+        arguments = fleet.ctl_args("snapshot", "save", snapshot)
+        arguments[2] = f"--endpoints={fleet.endpoints[0]}"
+        fleet.lab.operator(arguments)
+        peers = ",".join(f"{host.name}=https://{host.address}:2380" for host in fleet.hosts)
+        for host in fleet.hosts:
+            host.put(snapshot, "/var/tmp/before.db")
+            host.put(f"{options.etcd35}/etcdutl", "/var/tmp/etcdutl", mode=0o755)
+            sh(host, f"""systemctl stop {ETCD}; /var/tmp/etcdutl snapshot restore /var/tmp/before.db --data-dir=/var/tmp/restored \\
+                --name={host.name} --initial-cluster={peers} --initial-advertise-peer-urls=https://{host.address}:2380 \\
+                --initial-cluster-token=another
+                rm -r {ETCD_DATA}/member; mv /var/tmp/restored/member {ETCD_DATA}; chown -R etcd: {ETCD_DATA}""")
+        for host in fleet.hosts:
+            host.run(["systemctl", "start", "--no-block", ETCD])
+    else:
+        host = fleet.followers()[0]
+        former = "%x" % int(fleet.statuses()[host.name]["member_id"])
+        sh(host, f"systemctl stop {ETCD}; rm -r {ETCD_DATA}/member; sed -i s/STATE=new/STATE=existing/ /etc/default/etcd")
+        for change in (("remove", former), ("add", host.name, f"--peer-urls=https://{host.address}:2380")):
+            # etcd refuses a change until its members have been connected for some seconds.
+            command = fleet.lab.wrap_command(fleet.ctl_args("member", *change))
+            until(lambda: subprocess.run(command).returncode == 0, 60, f"member {change[0]} is refused", pause=1)
+        host.run(["systemctl", "start", "--no-block", ETCD])
+    fleet.wait_healthy()
+    processes = fleet.processes()
+
+    status = fleet.operate("status", status=range(15))
+    assert "but with new IDs" in status and "covey adopt" in status and "NO-QUORUM" not in status and "rebuild" not in status, status
+    if procedure == "restore":
+        assert "covey adopt" in fleet.operate("recover", "plan", status=3)
+        assert "currently serving" in fleet.operate("restore", snapshot, status=3)
+    fleet.adopt("--yes")
+    fleet.operate("backup", "now")
+    fleet.wait_status_healthy()
+    assert "Nothing to do" in fleet.operate("apply")
+    assert fleet.processes() == processes and stored(fleet, b"before").keys() == keys.keys()

@@ -1,6 +1,7 @@
 // The last part of `covey adopt`: records a running etcd cluster whose hosts have been enrolled. No member is stopped or changed.
 
 import AgentProtocol
+import Formats
 import Inventory
 import Rules
 
@@ -26,7 +27,11 @@ package struct AdoptionProcedure: Procedure {
         return (CARole.inUse(inventory).isEmpty ? [] : [certificates]) + [
             Phase("verify", "all members agree on membership, and are healthy") {
                 let view = await operation.observe(.hosts)
-                let (cluster, ids) = try await Bootstrap(operation).identify(names)
+                let (cluster, ids) = try await Bootstrap(operation).identify(names, acceptsNewIDs: true)
+                for name in names {
+                    guard let data = view.agents[name]?.data, data.state == .unknown else { continue }
+                    throw OperationError(.refused, text: "the agent on \(name) cannot read the member's data: \(data.reason.reported)")
+                }
                 for name in names where view.agents[name]?.data?.memberId != ids[name] || view.agents[name]?.data?.clusterId != cluster {
                     throw OperationError(
                         .refused,
@@ -35,6 +40,7 @@ package struct AdoptionProcedure: Procedure {
                             + "correct spec.storage.dataDir, and adopt the cluster again"
                     )
                 }
+                try await updateIDs(cluster, ids, operation)
             },
             Phase("record", "written on every host; the members keep running under their own units") {
                 if operation.record.activeMembership == nil {
@@ -47,5 +53,32 @@ package struct AdoptionProcedure: Procedure {
                 }
             },
         ]
+    }
+
+    /// An adoption that is repeated records what etcd's own tools have changed. A restored cluster begins a new timeline.
+    private func updateIDs(_ cluster: UInt64, _ ids: [String: UInt64], _ operation: OpenOperation) async throws(OperationError) {
+        guard let recorded = operation.record.activeMembership else { return }
+        guard recorded.timeline.clusterId == cluster else {
+            // The agents stop the servers of a timeline that has ended.
+            guard !operation.record.endedTimelines.contains(where: { $0.clusterId == cluster }) else {
+                throw OperationError(
+                    .refused, text: "the cluster has the ID of one that has ended. Restore it with a new --initial-cluster-token")
+            }
+            return try await operation.commit { $0.end(recorded.timeline) }
+        }
+        let former = recorded.members.map(\.memberID)
+        guard Set(former) != Set(ids.values) else { return }
+        var current = Ledger.pending(operation.inventory, token: recorded.token)
+        for (name, id) in ids {
+            current.update(name) { member in
+                member.id = hex16(id)
+                member.wasStarted = true
+            }
+        }
+        try await operation.commit { [members = current.members] record in
+            record.membership?.members = members
+            record.membership?.generation += 1
+            record.removedMembers += former.filter { !ids.values.contains($0) }
+        }
     }
 }

@@ -68,15 +68,15 @@ extension ClusterReport {
         }
         evidence.certificates = certificates
         self.init(inventory, evidence, view.members)
-        if let refusal = view.survivingOriginal(on: inventory) {
+        if let refusal = view.survivingOriginal(on: inventory) ?? view.replacedCluster {
             // All other rules would compare one cluster's hosts with the other's record.
             symptoms = []
             remedies = []
             drift = []
-            worsen(.foreignCluster, .unknown, "\(refusal.what). \(refusal.advice)")
+            add(Symptom(.foreignCluster, .unknown, "\(refusal.what). \(refusal.advice)", refusal.remedies))
             return
         }
-        let general = remedies
+        var general = remedies
         remedies = []
         let operation = assessOperation(view)
         assessRecord(inventory, view)
@@ -94,7 +94,13 @@ extension ClusterReport {
             // An unresponsive server may only be starting.
             if symptom.remedies == [.rollBack], !view.crashingVoters.isEmpty { prioritize(symptom) }
         }
-        if let symptom = view.lastCopy {
+        let adoption = view.outdatedAdoption.map { Symptom(.advice, .healthy, "\($0.what). \($0.advice)", $0.remedies) }
+        if let symptom = view.lastCopy ?? adoption {
+            // A rebuild would end a server that is needed.
+            func isRebuild(_ remedy: Remedy) -> Bool { if case .rebuild = remedy { true } else { false } }
+            for index in symptoms.indices { symptoms[index].remedies.removeAll(where: isRebuild) }
+            remedies.removeAll(where: isRebuild)
+            general.removeAll(where: isRebuild)
             add(symptom)
             prioritize(symptom)
         }

@@ -25,6 +25,8 @@ package struct ClusterView: Sendable {
     /// The hosts whose records claim to be newer than the selected one, but have signatures that this machine cannot verify.
     package private(set) var hostsAhead: Set<String> = []
     package var members: [String: MemberView] = [:]
+    /// The servers that have other IDs than the record has for their hosts. In `members`, they are down.
+    package private(set) var unrecordedServers: [String: MemberView] = [:]
     /// According to the backup targets and to this machine.
     package private(set) var undoneAccessChanges = UndoneAccessChanges()
     /// The hosts that have found further grants or revocations in a backup target, in a record that cannot be verified.
@@ -133,8 +135,9 @@ package struct ClusterView: Sendable {
         guard voters.allSatisfy({ agents[$0.name]?.has(.data) == true }),
             let host = voters.first(where: { members[$0.name]?.isHealthy == true })
         else { return nil }
-        let text = "only the running servers still have the data. STOP NONE of them. Save a snapshot at once, and then restore it"
-        return Symptom(.advice, .healthy, text, [.client(.saveSnapshot(endpoint: host.clientURL)), .restoreBackup("rescued.db")])
+        let restore = Remedy.restoreBackup("rescued.db")
+        let text = "only the running servers still have the data, so STOP NONE of them. It can be saved for `\(restore)`"
+        return Symptom(.advice, .healthy, text, [.client(.saveSnapshot(endpoint: host.clientURL))])
     }
 
     /// The members whose data another engine than the inventory's has written, as an unfinished migration leaves them.
@@ -163,8 +166,9 @@ package struct ClusterView: Sendable {
         throw Refusal("ENGINE", what, "No migration was started, so the host is at fault", .rebuild(host: name), .evict(host: name))
     }
 
-    /// Refuses if most voters run, but do not let their agents log in. They may well be serving.
-    package func checkMembersAcceptAgents() throws(Refusal) {
+    /// Refuses if most voters run, but have new IDs, or do not let their agents log in. They may well be serving.
+    package func checkMembersAreObservable() throws(Refusal) {
+        if let refusal = replacedCluster { throw refusal }
         guard let ledger, ledger.voters.isMajority({ members[$0.name]?.isLoginRefused == true }) else { return }
         throw Refusal("AUTH", "authentication is on, and the agents cannot log in to their members", MemberView.loginAdvice(ledger.cluster))
     }
@@ -325,10 +329,12 @@ package struct ClusterView: Sendable {
     /// Stores a member's report, unless it comes from another member than the one that the record has on this host.
     package mutating func add(_ report: AgentPB.MemberReport, of host: String) {
         let view = MemberView(report)
+        unrecordedServers[host] = nil
         guard let facts = view.facts, let membership = record?.activeMembership else { return members[host] = view }
         if facts.clusterID == membership.timeline.clusterId, facts.memberID == membership.member(named: host)?.memberID {
             members[host] = view
         } else {
+            unrecordedServers[host] = view
             members[host] = MemberView(health: .down("its server is not a member of the current timeline"))
         }
     }

@@ -76,12 +76,16 @@ struct Bootstrap: Sendable {
     }
 
     /// Waits until the members on these hosts are healthy and connected, and all report one cluster that consists of exactly themselves.
-    func identify(_ names: [String]) async throws(OperationError) -> (cluster: UInt64, members: [String: UInt64]) {
+    /// `acceptsNewIDs`: the record may have other IDs for them.
+    func identify(_ names: [String], acceptsNewIDs: Bool = false) async throws(OperationError) -> (
+        cluster: UInt64, members: [String: UInt64]
+    ) {
         var view = ClusterView()
         func ids() -> [String: UInt64] { view.members.compactMapValues { $0.facts?.memberID } }
         do throws(OperationError) {
             try await operation.wait(seconds: 60, "not all members are healthy", of: names.count == 1 ? names[0] : nil) {
                 view = await operation.coordinator.reader.probeMembers(names, isDetailed: true)
+                if acceptsNewIDs { view.members.merge(view.unrecordedServers) { $1 } }
                 return view.workingGroup(among: Array(ids().values)).count == names.count
                     || view.members.values.contains(where: \.isLoginRefused)
             }

@@ -59,7 +59,7 @@ package struct ChangePlanner {
         var planner = ChangePlanner(desired: desired, view: view, plan: ChangePlan(kind: .nothing, ledger: view.ledger))
         try view.checkRecordIsKnown()
         try view.checkIsDescribed(by: desired.inventory)
-        try view.checkMembersAcceptAgents()
+        try view.checkMembersAreObservable()
         try checkPaths(desired.inventory, view.record?.content)
         planner.plan.leftOut = view.unreachable.keys.sorted()
         if let membership = view.record?.activeMembership {

@@ -26,7 +26,7 @@ package struct SafetyChecker: Sendable {
     package func run(
         _ context: SafetyCheckContext, _ overrides: SafetyCheckOverrides, _ view: ClusterView, isRecheck: Bool = false
     ) async throws(OperationError) -> SafetyCheckReport {
-        try coordinator.checking { try view.checkMembersAcceptAgents() }
+        try coordinator.checking { try view.checkMembersAreObservable() }
         var context = context
         context.allowsMixedAgents = view.record?.content.release(for: context.inventory) != nil
         if isRecheck { context.checks.removeAll { $0 == .disk } }

@@ -48,7 +48,7 @@ private struct RecoverPlanCommand {
         while true {
             let view = try await session.observeForRecovery()
             try requireRecord(view)
-            try session.coordinator.checking { try view.checkMembersAcceptAgents() }
+            try session.coordinator.checking { try view.checkMembersAreObservable() }
             if planner.hasQuorum(view) {
                 if command.values.asJSON { TerminalOutput.json(["cluster": .string(cluster), "verdict": .string("quorum")]) }
                 TerminalOutput.data("\(cluster) has quorum: no recovery is needed. See: \(Remedy.show(.status))\n")

@@ -342,7 +342,8 @@ private struct RestoreBackupCommand {
         } else {
             lines.append("LOST: any later changes of leases, users and roles. No reachable host has a higher revision.")
         }
-        let serving = view.members.filter { ($0.value.isHealthy || $0.value.isLoginRefused) && view.agents[$0.key] != nil }.keys.sorted()
+        let servers = view.members.merging(view.unrecordedServers) { $1 }
+        let serving = servers.filter { ($0.value.isHealthy || $0.value.isLoginRefused) && view.agents[$0.key] != nil }.keys.sorted()
         if !serving.isEmpty {
             lines.append(
                 "The cluster is currently serving: \(serving.joined(separator: ", ")) will be stopped, and their data quarantined.")
