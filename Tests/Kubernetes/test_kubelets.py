@@ -322,7 +322,7 @@ class Operator:
 
 
 @pytest.mark.qualify("kubelets-adoption")
-def test_adoption_of_static_pods(plane, lab, options):
+def test_adoption_of_static_pods(plane, lab, options, images):
     """Adopts members that kubelets run. Covey monitors and backs them up, but only the kubelets stop and start them."""
     plane.create("")
     operator = Operator(plane, lab, options)
@@ -354,6 +354,14 @@ def test_adoption_of_static_pods(plane, lab, options):
     operator.execute("apply")
     until("a backup is verified", lambda: any('"verified"' in one.run(
         ["cat", "/var/lib/covey-backup/main/report.json"], check=False).stdout for one in plane.hosts), 300, 2)
+
+    # The agents keep monitoring pods that are migrated as the guide says.
+    theirs = next(line.split(": ")[1] for line in plane.first.text("cat", MANIFEST).splitlines() if " image: " in line)
+    for one in plane.hosts:
+        plane.change(one, ("image: " + theirs, "image: " + images.image), ("    - etcd\n", "    - etcd\n    - --import-etcd-data\n"))
+        operator.sees_all_healthy()
+    operator.execute("backup", "now")
+    expect("Nothing to do" in operator.execute("apply"), "apply is not a no-op after the migration")
 
 
 class Images:

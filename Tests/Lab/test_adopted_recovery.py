@@ -89,3 +89,32 @@ def test_the_adoption_is_repeated_after_one_of_etcds_own_procedures(cluster, opt
     fleet.wait_status_healthy()
     assert "Nothing to do" in fleet.operate("apply")
     assert fleet.processes() == processes and stored(fleet, b"before").keys() == keys.keys()
+
+
+def test_a_member_that_is_migrated_by_hand_is_refused_before_the_adoption_and_taken_over_after_it(cluster):
+    fleet = cluster
+    host, drop_in = fleet.followers()[0], f"/run/systemd/system/{ETCD}.d/by-hand.conf"
+
+    def migrate_by_hand():
+        text = "[Service]\nEnvironment=ETCD_IMPORT_ETCD_DATA=true\nExecStart=\nExecStart=/usr/lib/covey/bin/etcd\n"
+        host.run(["install", "-D", "-m", "644", "/dev/stdin", drop_in], input=text)
+        sh(host, f"systemctl daemon-reload; systemctl restart {ETCD}")
+        fleet.wait_healthy()
+
+    for one in fleet.hosts:
+        one.put(fleet.package, "/var/tmp/covey.deb")
+        one.run(["dpkg", "--install", "/var/tmp/covey.deb"])
+    migrate_by_hand()
+    assert f"{host.name} was migrated to Covey by hand" in fleet.adopt("--yes", status=3)
+    sh(host, f"""systemctl stop {ETCD}; runuser -u etcd -- covey util export {ETCD_DATA} --in-place; rm -r {drop_in} {ETCD_DATA}/member.*
+        systemctl daemon-reload; systemctl start {ETCD}""")
+    fleet.wait_healthy()
+    adopt_and_check(fleet)
+
+    keys = write(fleet, b"before")
+    migrate_by_hand()
+    status = fleet.operate("status", status=range(15))
+    assert "covey migrate --to covey" in status and "rebuild" not in status, status
+    fleet.operate("migrate", "--to", "covey", "--soak", "0s")
+    fleet.wait_status_healthy()
+    assert stored(fleet, b"before").keys() == keys.keys()

@@ -80,7 +80,12 @@ struct HostAdoptionSubcommand {
             let descriptors = bestEffort { try FileSystem.names(in: path + "/fd") } ?? []
             let targets = descriptors.lazy.compactMap { name in bestEffort { try FileSystem.linkTarget("\(path)/fd/\(name)") } }
             guard targets.contains(where: sockets.contains) else { continue }
-            do { accepted.append(try server(path)) } catch { rejected.append("process \(pid) listens on port \(port), but \(error)") }
+            do {
+                var found = try server(path)
+                // etcd has no such file.
+                found.process.isCovey = targets.contains { $0.hasSuffix("/member/lock") }
+                accepted.append(found)
+            } catch { rejected.append("process \(pid) listens on port \(port), but \(error)") }
         }
         return (accepted, rejected)
     }

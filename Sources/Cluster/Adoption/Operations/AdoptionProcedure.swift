@@ -28,6 +28,9 @@ package struct AdoptionProcedure: Procedure {
             Phase("verify", "all members agree on membership, and are healthy") {
                 let view = await operation.observe(.hosts)
                 let (cluster, ids) = try await Bootstrap(operation).identify(names, acceptsNewIDs: true)
+                if let host = inventory.voters.first(where: { !$0.isMonitoredOnly && view.agents[$0.name]?.engine == "covey" }) {
+                    throw OperationError(.refused, text: AdoptionDraft.refusal(ofCoveyOn: host.name))
+                }
                 for name in names {
                     guard let data = view.agents[name]?.data, data.state == .unknown else { continue }
                     throw OperationError(.refused, text: "the agent on \(name) cannot read the member's data: \(data.reason.reported)")

@@ -49,7 +49,8 @@ package struct EngineMigration: Procedure {
             try AdoptedCertificates.checkChange(of: view.record?.content, to: target.inventory, now: coordinator.environment.runtime.now)
         }
         // With both engines in the cluster, the versions differ by intent.
-        let isMixed = isResuming || view.ledger?.isMigrating == true
+        let hasBothEngines = Set(voters.compactMap { view.agents[$0]?.engine }).isSuperset(of: ["covey", "etcd"])
+        let isMixed = isResuming || view.ledger?.isMigrating == true || hasBothEngines
         let checks = SafetyCheck.change.filter { !isMixed || $0 != .version }
         var proposal = Proposal(
             impact: try await coordinator.checkRestart(

@@ -198,8 +198,10 @@ package struct AdoptionDraft: Sendable, Equatable {
         } else if case .other(let what) = process.supervisor {
             refusals.append("\(name) is run by \(what), not by a systemd service; create a service that starts it at boot")
         }
+        let isMonitoredOnly = Inventory.Host.sharedUnits.contains(member.unit ?? "")
+        if process.isCovey, !isMonitoredOnly { refusals.append(Self.refusal(ofCoveyOn: name)) }
         // Covey's unit takes the place of the member's own, which then stays inactive.
-        for bound in process.boundUnits.map(\.reported) where !Inventory.Host.sharedUnits.contains(member.unit ?? "") {
+        for bound in process.boundUnits.map(\.reported) where !isMonitoredOnly {
             refusals.append(
                 "\(bound) on \(name) has BindsTo= or Requisite= on etcd's unit, so a migration would END that service. Change that to "
                     + "Wants=, which needs no restart: systemctl edit --full \(bound)")
@@ -467,6 +469,11 @@ private func portNumber(_ url: MemberURL) -> UInt16? {
 private func url(_ text: String) -> MemberURL? { try? URLList.parseOne(text) }
 
 extension AdoptionDraft {
+    package static func refusal(ofCoveyOn host: String) -> String {
+        "\(host) was migrated to Covey by hand, and only etcd can be adopted. Take each such member back to etcd, one at a time "
+            + "(docs/how-to/migrating-from-etcd.md#migrate-by-hand). Then adopt the cluster, and let the agents migrate it"
+    }
+
     /// Where Debian's etcd-server keeps its data.
     package static let packageDirectory = "/var/lib/etcd"
     package static let purgeScript = "/var/lib/dpkg/info/etcd-server.postrm"

@@ -32,6 +32,8 @@ package struct EtcdProcess: Sendable, Equatable {
     package var problem = ""
     /// The units that have `BindsTo=` or `Requisite=` on its service, and cannot run without it.
     package var boundUnits: [String] = []
+    /// It is Covey's server under etcd's name.
+    package var isCovey = false
 
     package init(
         binary: String, arguments: [String], environment: [String] = [], file: [String: String]? = nil, controlGroups: [String] = [],
@@ -136,7 +138,7 @@ package struct EtcdProcess: Sendable, Equatable {
             .init("environment", .array(environment.map { .string($0) })),
             .init("controlGroups", .array(controlGroups.map { .string($0) })), .init("isMain", .bool(isMain)),
             .init("problem", .string(problem)),
-            .init("boundUnits", .array(boundUnits.map { .string($0) })),
+            .init("boundUnits", .array(boundUnits.map { .string($0) })), .init("isCovey", .bool(isCovey)),
         ]
         if let file {
             members.append(.init("file", .object(file.sorted { $0.key < $1.key }.map { .init($0.key, .string($0.value)) })))
@@ -156,5 +158,6 @@ package struct EtcdProcess: Sendable, Equatable {
             binary: binary, arguments: arguments, environment: environment, file: file, controlGroups: controlGroups, isMain: isMain,
             problem: json["problem"]?.string ?? "")
         boundUnits = texts("boundUnits") ?? []
+        isCovey = json["isCovey"]?.bool == true
     }
 }

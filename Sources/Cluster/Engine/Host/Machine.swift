@@ -84,6 +84,11 @@ package final class Machine {
         guard state == "inactive" || state == "failed" else {
             throw AgentError(.refused, "the server on \(name) is \(state); stop it before its data is changed")
         }
+        // A server may also run under a unit that the agent does not know. These are the locks of Covey and of etcd.
+        for path in ["/member/lock", "/member/snap/db"].map({ paths.data(inventory) + $0 }) where try exists(path) {
+            guard try perform({ try disk.isLocked(path) }) else { continue }
+            throw AgentError(.refused, "the server's unit on \(name) is stopped, but another process has locked \(displayPath(path))")
+        }
     }
 
     // MARK: Errors and events

@@ -166,6 +166,8 @@ extension ClusterReport {
             let what = "the engine is \(other) on \(others.joined(separator: ", ")), and not \(wanted)"
             if record.membership?.isMigrating == true {
                 worsen(.engines, .degraded, "a migration is unfinished: \(what)", .migrate(engine: other), .migrate(engine: wanted))
+            } else if record.inventory.inventory.adoptedUnit(of: others[0]) != nil {
+                worsen(.engines, .degraded, "\(what). If it was migrated by hand, let the agents take it over", .migrate(engine: other))
             } else {
                 worsen(
                     .engines, .degraded, "\(what), although no migration was started", .rebuild(host: others[0]), .evict(host: others[0]))

@@ -140,10 +140,12 @@ package struct ClusterView: Sendable {
         return Symptom(.advice, .healthy, text, [.client(.saveSnapshot(endpoint: host.clientURL))])
     }
 
-    /// The members whose data another engine than the inventory's has written, as an unfinished migration leaves them.
+    /// The members whose data another engine than the inventory's has written, as an unfinished migration leaves them. A member that
+    /// Covey only monitors may run either.
     package func membersOfOtherEngine(than inventory: Inventory) -> [String] {
         (ledger?.members ?? []).map(\.name).filter { name in
-            agents[name].map { ["covey", "etcd"].contains($0.engine) && $0.engine != inventory.engine.name } == true
+            guard !inventory.hosts.contains(where: { $0.name == name && $0.isMonitoredOnly }) else { return false }
+            return agents[name].map { ["covey", "etcd"].contains($0.engine) && $0.engine != inventory.engine.name } == true
         }
     }
 
@@ -162,6 +164,9 @@ package struct ClusterView: Sendable {
         guard record?.inventory.inventory.engine.name == inventory.engine.name else {
             throw Refusal(
                 "ENGINE", what, "To keep the engine, or to apply other edits first, set engine: \(engine). To change it", migration)
+        }
+        if inventory.adoptedUnit(of: name) != nil {
+            throw Refusal("ENGINE", what, "If it was migrated by hand, let the agents take it over", .migrate(engine: engine))
         }
         throw Refusal("ENGINE", what, "No migration was started, so the host is at fault", .rebuild(host: name), .evict(host: name))
     }

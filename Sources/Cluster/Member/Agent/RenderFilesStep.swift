@@ -67,6 +67,7 @@ struct RenderFilesStep: SynchronousStep {
         if !isForeign, host.memberRelease.activeRelease() == nil, let binary = inventory.installedBinary {
             try host.checks.checkEngine(binary)
         }
+        guard try !machine.entry(in: inventory).isMonitoredOnly else { return }
         let made = try machine.perform { try DataDirectoryFormat.engine(machine.paths.data(inventory), on: machine.disk) }
         guard made.isEmpty || made == inventory.engine.name else {
             throw AgentError(
