@@ -8,6 +8,7 @@ import pytest
 from drills.adoption import ETCD, ETCD_DATA
 from drills.backups import enable_backups
 from drills.cluster import NAME
+from drills.fleet import AGENT
 from drills.recovery import stored, write
 from drills.site import sh
 from drills.suites import ADOPTED_ONCE, runs_on
@@ -64,7 +65,7 @@ def test_the_adoption_is_repeated_after_one_of_etcds_own_procedures(cluster, opt
             sh(host, f"""systemctl stop {ETCD}; /var/tmp/etcdutl snapshot restore /var/tmp/before.db --data-dir=/var/tmp/restored \\
                 --name={host.name} --initial-cluster={peers} --initial-advertise-peer-urls=https://{host.address}:2380 \\
                 --initial-cluster-token=another
-                rm -r {ETCD_DATA}/member; mv /var/tmp/restored/member {ETCD_DATA}; chown -R etcd: {ETCD_DATA}""")
+                mv {ETCD_DATA}/member /var/tmp/original; mv /var/tmp/restored/member {ETCD_DATA}; chown -R etcd: {ETCD_DATA}""")
         for host in fleet.hosts:
             host.run(["systemctl", "start", "--no-block", ETCD])
     else:
@@ -89,6 +90,23 @@ def test_the_adoption_is_repeated_after_one_of_etcds_own_procedures(cluster, opt
     fleet.wait_status_healthy()
     assert "Nothing to do" in fleet.operate("apply")
     assert fleet.processes() == processes and stored(fleet, b"before").keys() == keys.keys()
+    if procedure == "replacement":
+        return
+
+    # It was the wrong snapshot. An agent that starts would stop a retired server at once.
+    for host in fleet.hosts:
+        sh(host, f"systemctl stop {AGENT} {ETCD}; rm -r {ETCD_DATA}/member; mv /var/tmp/original {ETCD_DATA}/member")
+    for host in fleet.hosts:
+        host.run(["systemctl", "start", "--no-block", ETCD])
+    fleet.wait_healthy()
+    processes = fleet.processes()
+    for host in fleet.hosts:
+        host.run(["systemctl", "start", AGENT])
+    until(lambda: "but with new IDs" in fleet.operate("status", status=range(15)), 60, "the status does not name the cause", pause=1)
+    fleet.adopt("--yes")
+    fleet.operate("backup", "now")
+    fleet.wait_status_healthy()
+    assert fleet.processes() == processes
 
 
 def test_a_member_that_is_migrated_by_hand_is_refused_before_the_adoption_and_taken_over_after_it(cluster):

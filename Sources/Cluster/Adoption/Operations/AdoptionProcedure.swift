@@ -58,19 +58,19 @@ package struct AdoptionProcedure: Procedure {
         ]
     }
 
-    /// An adoption that is repeated records what etcd's own tools have changed. A restored cluster begins a new timeline.
+    /// An adoption that is repeated records what etcd's own tools have changed. A restored cluster begins a new timeline. No
+    /// former ID is retired, because the agents would stop its servers if the administrator went back to that data.
     private func updateIDs(_ cluster: UInt64, _ ids: [String: UInt64], _ operation: OpenOperation) async throws(OperationError) {
         guard let recorded = operation.record.activeMembership else { return }
         guard recorded.timeline.clusterId == cluster else {
-            // The agents stop the servers of a timeline that has ended.
-            guard !operation.record.endedTimelines.contains(where: { $0.clusterId == cluster }) else {
+            guard !operation.record.endedTimelines.contains(where: { $0.clusterId == cluster && !$0.mayReturn }) else {
                 throw OperationError(
                     .refused, text: "the cluster has the ID of one that has ended. Restore it with a new --initial-cluster-token")
             }
-            return try await operation.commit { $0.end(recorded.timeline) }
+            let former = AgentPB.Timeline(token: recorded.token, clusterId: recorded.timeline.clusterId, mayReturn: true)
+            return try await operation.commit { $0.end(former) }
         }
-        let former = recorded.members.map(\.memberID)
-        guard Set(former) != Set(ids.values) else { return }
+        guard Set(recorded.members.map(\.memberID)) != Set(ids.values) else { return }
         var current = Ledger.pending(operation.inventory, token: recorded.token)
         for (name, id) in ids {
             current.update(name) { member in
@@ -81,7 +81,6 @@ package struct AdoptionProcedure: Procedure {
         try await operation.commit { [members = current.members] record in
             record.membership?.members = members
             record.membership?.generation += 1
-            record.removedMembers += former.filter { !ids.values.contains($0) }
         }
     }
 }

@@ -214,13 +214,15 @@ package enum AgentPB {
     package struct Timeline: WireMessage {
         package var token: String = ""
         package var clusterId: UInt64 = 0
+        package var mayReturn: Bool = false
 
         package init() {}
         package init(
-            token: String = "", clusterId: UInt64 = 0
+            token: String = "", clusterId: UInt64 = 0, mayReturn: Bool = false
         ) {
             self.token = token
             self.clusterId = clusterId
+            self.mayReturn = mayReturn
         }
 
         package mutating func merge(from reader: inout WireReader) throws(WireError) {
@@ -228,12 +230,14 @@ package enum AgentPB {
                 switch field {
                 case 1: try reader.read(&token)
                 case 2: try reader.read(&clusterId)
+                case 3: try reader.read(&mayReturn)
                 default: try reader.skip()
                 }
             }
         }
 
         package func encode(into writer: inout WireWriter) {
+            writer.field(3, mayReturn)
             writer.field(2, clusterId)
             writer.field(1, token)
         }
@@ -243,6 +247,7 @@ package enum AgentPB {
             [
                 FieldDescriptor(1, "token", .string),
                 FieldDescriptor(2, "cluster_id", .uint64),
+                FieldDescriptor(3, "may_return", .bool),
             ])
     }
 

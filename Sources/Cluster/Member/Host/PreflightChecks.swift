@@ -342,12 +342,14 @@ package struct PreflightChecks {
     /// edited the unit, or moved a link.
     private func adoptedBinary() throws(AgentError) -> String? {
         guard let unit = machine.inventory?.hosts.first(where: { $0.name == machine.name })?.unit else { return nil }
-        return try machine.perform {
+        let binary = try machine.perform {
             let words = try machine.environment.programs.commandLine(of: unit).flatMap { $0.split { " \"';".contains($0) } }
             return try words.map(String.init).filter { $0.hasPrefix("/") && $0.hasSuffix("/etcd") }.first {
                 try machine.disk.statusIfExists($0).map { $0.isRegularFile && $0.mode & 0o100 != 0 } == true
             }
         }
+        guard let binary, try machine.perform({ try DataMounts(machine).resolved(binary) }).hasSuffix("/covey") else { return binary }
+        throw AgentError(.refused, "\(unit) on \(machine.name) starts Covey's server, \(binary). Let its ExecStart= name etcd again")
     }
 
     /// For example `3.5.1`; empty when the binary does not run or is not an etcd of these versions.

@@ -280,8 +280,9 @@ package struct ClusterRecord: Sendable, Equatable {
     /// Judges by the IDs in the write-ahead log if it is readable, and otherwise by the timeline for which the server was started.
     package func owner(of data: AgentPB.MemberData, on host: String) -> DataOwner {
         let member = membership?.member(named: host)
+        let retired = endedTimelines.filter { !$0.mayReturn }
         guard data.memberId != 0 else {
-            if hasEnded(data.token) { return .formerMember }
+            if retired.contains(where: { $0.token == data.token }) { return .formerMember }
             guard let membership, membership.token == data.token else { return .unknown }
             return member == nil ? .formerMember : .currentMember
         }
@@ -289,7 +290,7 @@ package struct ClusterRecord: Sendable, Equatable {
             if member?.memberID == data.memberId { return .currentMember }
             return removedMembers.contains(data.memberId) ? .formerMember : .unknown
         }
-        if endedTimelines.contains(where: { $0.clusterId == data.clusterId || $0.clusterId == 0 && $0.token == data.token }) {
+        if retired.contains(where: { $0.clusterId == data.clusterId || $0.clusterId == 0 && $0.token == data.token }) {
             return .formerMember
         }
         // The IDs of a new cluster are not known until its bootstrap has been verified.
