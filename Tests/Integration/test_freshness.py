@@ -179,3 +179,14 @@ def test_every_method_is_specified(scenario):
     methods = {path.split(".")[-1].replace("/", ".") for path in scenario.env.methods}
     missing = sorted(method for method in methods - named if not method.startswith(OTHER_SERVICES))
     expect(not missing, "docs/spec/freshness.md does not list %s" % missing)
+
+
+def test_a_restarted_member_serves_only_once_it_has_caught_up(scenario):
+    # The member would give up waiting for a quorum after three election timeouts.
+    c = scenario.cluster(3, flags={"covey": ["--election-timeout=5000"]})
+    leader, follower = c.leader(), c.followers()[0]
+    follower.stop()
+    revision = [leader.put("key", number) for number in map(str, range(20))][-1].header.revision
+    follower.start("existing", failpoints=SLOW_DISK)
+    first = until("the member serves", lambda: follower.call("KV/Range", key=b"key", serializable=True), 60)
+    assert first.header.revision == revision

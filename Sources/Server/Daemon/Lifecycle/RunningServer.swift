@@ -585,9 +585,11 @@ final class RunningServer {
             check.compareCompactions(every: UInt64(configuration.compactHashCheckInterval))
         }
         backgroundTasks.append(check)
-        guard configuration.gates["InitialCorruptCheck"] else { return serveClients() }
+        let barrier = StartupBarrier(api.member, electionTimeout: UInt64(configuration.electionMilliseconds) * 1_000_000)
+        let serve = { [weak self] in barrier.wait { self?.serveClients() } }
+        guard configuration.gates["InitialCorruptCheck"] else { return serve() }
         check.initial { [weak self] failure in
-            if let failure { self?.fail(failure) } else { self?.serveClients() }
+            if let failure { self?.fail(failure) } else { serve() }
         }
     }
 
