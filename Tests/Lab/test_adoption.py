@@ -135,6 +135,13 @@ def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
             sh(host, f"systemctl daemon-reload; systemctl start {APPLICATION}")
         return [host.property(APPLICATION, "MainPID") for host in fleet.hosts]
 
+    # etcd can share its directory, and need not own it.
+    shared = fleet.followers()[0]
+    sh(shared, f"chown root:etcd {ETCD_DATA}; chmod 770 {ETCD_DATA}; install -d -o nobody {ETCD_DATA}/postgres")
+    for command in (("migrate", "--to", "covey"), ("member", "rebuild", shared.name, "--yes")):
+        assert "also has postgres" in fleet.operate(*command, status=3)
+    sh(shared, f"rmdir {ETCD_DATA}/postgres")
+
     # Patroni and kube-apiserver often have such units.
     applications = install_application("BindsTo")
     assert f"systemctl edit --full {APPLICATION}" in fleet.operate("migrate", "--to", "covey", status=3)

@@ -74,11 +74,27 @@ package struct AdoptedUnit {
         }
     }
 
+    /// Why Covey's server cannot be given the data directory, which is then closed to all others; nil if it can.
+    func takeoverProblem() throws(AgentError) -> String? {
+        guard try name != nil else { return nil }
+        let directories = dataDirectories
+        let others = try machine.perform { try machine.disk.namesIfExists(in: directories[0]) }.filter { name in
+            !["member", "lost+found", "quarantine", "."].contains(where: name.hasPrefix)
+                && !directories.contains { MountTable.isPath($0, within: "\(directories[0])/\(name)") }
+        }
+        guard let other = others.min() else { return nil }
+        return "\(machine.displayPath(directories[0])) on \(machine.name) also has \(other), but Covey's server gets that directory to "
+            + "itself. Move everything but `member` elsewhere, or give etcd a directory of its own and adopt it again"
+    }
+
     /// The member is down, and its data is about to be changed by the server's user. Whose it was is written down first.
     package func takeDataOwnership() throws(AgentError) {
         guard try name != nil, let owner = try machine.serverAccount?.require() else { return }
         if try !machine.exists(ownerRecord) {
-            let status = try machine.perform { try machine.disk.status(dataDirectories[0]) }
+            // The directory itself may be root's, with etcd's user only in its group.
+            let status = try machine.perform {
+                try machine.disk.statusIfExists(dataDirectories[0] + "/member") ?? machine.disk.status(dataDirectories[0])
+            }
             try machine.perform { () throws(SystemError) in
                 try machine.disk.write(Array("\(status.user) \(status.group)".utf8), to: ownerRecord, mode: 0o600)
             }

@@ -174,6 +174,7 @@ package struct MemberFiles {
         guard let record = try machine.record(), let ledger = record.membership else {
             throw AgentError(.refused, "\(machine.name) has no record of \(machine.cluster)")
         }
+        if engine == "covey", let problem = try AdoptedUnit(machine).takeoverProblem() { throw AgentError(.refused, problem) }
         let inventory = try machine.perform { try record.inventory.withEngine(engine).inventory }
         try checkSettings(inventory, try rendered(inventory, machine.entry(in: inventory), ledger, forNextStart: true), forNextStart: true)
     }

@@ -77,6 +77,7 @@ package struct PreflightChecks {
             checks.append(check("data.log", request.triesStart ? .fail : .warn, problem))
         }
         if request.triesStart {
+            if let problem = try AdoptedUnit(machine).takeoverProblem() { checks.append(check("data.shared", .fail, problem)) }
             do throws(LocalOverride.Refusal) { _ = try LocalOverride.all(on: machine) } catch {
                 checks.append(check("server.settings", .fail, error.description))
             }

@@ -52,7 +52,8 @@ extension Coordinator {
             "\(host) cannot listen on port \(check.name.dropFirst(5)) of \(check.evidence)".reported
         }
         let obstacles = [
-            "listen.address", "releases.exec", "data.link", "data.access", "data.sandbox", "data.log", "server.settings", "unit.start",
+            "listen.address", "releases.exec", "data.link", "data.access", "data.sandbox", "data.log", "data.shared", "server.settings",
+            "unit.start",
             HealthProblem.missingMount.rawValue,
         ]
         let others = failures.filter { onlyAddresses ? $1.name == "listen.address" : obstacles.contains($1.name) }
