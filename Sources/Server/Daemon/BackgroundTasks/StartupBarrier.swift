@@ -10,14 +10,14 @@ final class StartupBarrier {
     private static let electionTimeoutsMax: UInt64 = 3
 
     private let member: Replica
-    private let patience: UInt64
+    private let timeout: UInt64
     private var deadline: UInt64
 
     /// The wait for a quorum counts from now. `electionTimeout` is in nanoseconds.
     init(_ member: Replica, electionTimeout: UInt64) {
         self.member = member
-        patience = Self.electionTimeoutsMax * electionTimeout
-        deadline = member.loop.now + patience
+        timeout = Self.electionTimeoutsMax * electionTimeout
+        deadline = member.loop.now + timeout
     }
 
     func wait(_ done: @escaping () -> Void) {
@@ -26,7 +26,7 @@ final class StartupBarrier {
         if member.raft.lastRejection == .contradictsCommitted { return done() }
         switch member.catchUp.stage {
         case .current: return done()
-        case .behind: deadline = member.loop.now + patience
+        case .behind: deadline = member.loop.now + timeout
         case .unconfirmed: if member.loop.now >= deadline { return done() }
         }
         member.loop.schedule(after: Self.pollInterval) { self.wait(done) }
