@@ -294,11 +294,16 @@ def test_full_store_is_recovered_and_gets_a_larger_quota(env, directory):
 
 
 @pytest.mark.qualify("operations-failures")
-def test_data_that_only_the_running_servers_still_have_is_rescued(env, directory):
+@pytest.mark.parametrize("is_replaced", [False, True], ids=["deleted", "replaced"])
+def test_data_that_only_the_running_servers_still_have_is_rescued(env, directory, is_replaced):
     cluster = Deployment(env, directory).bootstrap()
     operator = cluster.operator
+    operator.ctl("snapshot", "save", "old.db", host=cluster.n1)
     for host in cluster.voters:
         shutil.rmtree(host.data / "member")
+        if is_replaced:
+            operator.run(env.etcd35 + "/etcdutl", "snapshot", "restore", "old.db", "--data-dir", host.name + ".restored")
+            shutil.move(operator.directory / (host.name + ".restored/member"), host.data)
     until(lambda: "snapshot save" in str(operator.status()["remedies"][:1]), "no snapshot is advised", lambda: str(operator.status()))
     report = operator.status()
     assert "rebuild" not in str(report["remedies"] + report["reasons"])

@@ -96,11 +96,16 @@ extension ClusterReport {
         }
         let adoption = view.outdatedAdoption.map { Symptom(.advice, .healthy, "\($0.what). \($0.advice)", $0.remedies) }
         if let symptom = view.lastCopy ?? adoption {
-            // A rebuild would end a server that is needed.
-            func isRebuild(_ remedy: Remedy) -> Bool { if case .rebuild = remedy { true } else { false } }
-            for index in symptoms.indices { symptoms[index].remedies.removeAll(where: isRebuild) }
-            remedies.removeAll(where: isRebuild)
-            general.removeAll(where: isRebuild)
+            // These would end a server that is needed.
+            func endsServer(_ remedy: Remedy) -> Bool {
+                switch remedy {
+                case .rebuild, .evict: true
+                default: false
+                }
+            }
+            for index in symptoms.indices { symptoms[index].remedies.removeAll(where: endsServer) }
+            remedies = symptom.remedies + remedies.filter { !endsServer($0) && !symptom.remedies.contains($0) }
+            general.removeAll(where: endsServer)
             add(symptom)
             prioritize(symptom)
         }

@@ -132,7 +132,7 @@ package struct ClusterView: Sendable {
     /// A server keeps its deleted files open. If no host has any others, a rebuild or a restart would end the only copy.
     var lastCopy: Symptom? {
         let voters = record?.inventory.inventory.voters ?? []
-        guard voters.allSatisfy({ agents[$0.name]?.has(.data) == true }),
+        guard voters.allSatisfy({ agents[$0.name]?.has(.data) == true || agents[$0.name]?.has(.foreignData) == true }),
             let host = voters.first(where: { members[$0.name]?.isHealthy == true })
         else { return nil }
         let restore = Remedy.restoreBackup("rescued.db")
