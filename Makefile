@@ -104,15 +104,16 @@ release-arm64: ## cross-build for tests under emulation: .build/arm64/covey
 	COMMIT=$(COMMIT) DEV_PACKAGES='$(filter %-dev,$(BUILD_PACKAGES))' STATIC_LIBRARIES='$(STATIC_LIBRARIES)' \
 		Units/package/cross-arm64 $(RELEASE_BUILD)
 
-tools: $(LINK_OBJECT) ## build the server's simulator and the generator of random requests
+tools: $(LINK_OBJECT) ## build the two simulators and the generator of random requests
 	$(RELEASE) --product covey-sim
+	$(RELEASE) --product covey-opsim
 	$(RELEASE) --product covey-fuzz
 
-# Only this build has the planted defects (ADR 47). It is optimized file by file, so that a change rebuilds little.
+# Only debug builds have the planted defects (ADR 47). This one is optimized file by file, so that a change rebuilds little.
 OPSIM := swift build --product covey-opsim -debug-info-format none --disable-index-store -Xswiftc -O \
-	-Xswiftc -enforce-exclusivity=unchecked -Xswiftc -DPLANTED_DEFECTS
+	-Xswiftc -enforce-exclusivity=unchecked
 
-opsim: .deps/libraries ## build the operations simulator: .build/simulation/debug/covey-opsim
+opsim: .deps/libraries ## build the operations simulator with planted defects: .build/simulation/debug/covey-opsim
 	$(OPSIM) --scratch-path .build/simulation
 
 up: release ## build, and run a cluster on this machine
@@ -155,8 +156,8 @@ simulate-coverage: .deps/libraries ## report which lines of the replica the simu
 	$(TOOLCHAIN)llvm-profdata merge -o .build/coverage/profile .build/coverage/raw
 	$(TOOLCHAIN)llvm-cov report .build/coverage/debug/covey-sim -instr-profile .build/coverage/profile Sources/Server/Replica
 
-simulate-operations: opsim ## simulate operators and agents with faults: make simulate-operations SEEDS=1..1000
-	.build/simulation/debug/covey-opsim --seeds $(or $(SEEDS),1..1000)
+simulate-operations: tools ## simulate operators and agents with faults: make simulate-operations SEEDS=1..1000
+	.build/release/covey-opsim --seeds $(or $(SEEDS),1..1000)
 
 simulate-operations-coverage: .deps/libraries ## report which lines of the agent and the procedures that simulator reaches
 	$(OPSIM) --enable-code-coverage --scratch-path .build/simulation-coverage

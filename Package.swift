@@ -382,6 +382,16 @@ for target in package.targets where optimizedForSize.contains(target.name) {
     target.swiftSettings?.append(.unsafeFlags(["-Osize"], .when(configuration: .release)))
 }
 
+// Defects that the operations simulator must find (docs/adr/0047-one-simulated-agent.md).
+for target in package.targets where ["Rules", "Operations", "Host", "Agent", "covey-opsim"].contains(target.name) {
+    target.swiftSettings?.append(.define("PLANTED_DEFECTS", .when(configuration: .debug)))
+}
+
+// See SeededOpenSSL.swift.
+package.targets.first { $0.name == "covey-opsim" }?.linkerSettings = [
+    .unsafeFlags(["-Xlinker", "--wrap=PEM_read_bio_X509", "-Xlinker", "--wrap=PEM_read_bio_PrivateKey"])
+]
+
 // Builds only some test targets and what they depend on: TESTS='RaftTests LintTests' swift test
 if var pending = Context.environment["TESTS"]?.split(separator: " ").map(String.init) {
     var needed: Set<String> = []

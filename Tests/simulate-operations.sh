@@ -4,8 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-make --no-print-directory opsim
-simulator=.build/simulation/debug/covey-opsim
+simulator=.build/release/covey-opsim
 # A simulation uses one core, so two run at a time.
 $simulator --seeds "${SEEDS:-1..50}" &
 $simulator --seeds 1 --unattended 20

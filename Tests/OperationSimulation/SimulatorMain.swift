@@ -109,7 +109,7 @@ import Rules
         }
     #else
         private static func findDefects(named name: String, _ seeds: ClosedRange<UInt64>) -> Bool {
-            fail("this build has no planted defects; use the one of `make tools`")
+            fail("this build has no planted defects; use the one of `make opsim`")
         }
     #endif
 }

@@ -40,7 +40,8 @@ SERVICES = {"TEST_MINIO": Conda("minio-server=2025.01.20.14.49.07", "bin/minio")
 OLDEST_GLIBC = {"TEST_OLDEST_GLIBC": Conda("sysroot_linux-64=2.34 libstdcxx-ng=11 libsystemd0", ".")}
 
 SIMULATION = ".build/release/covey-sim --seeds $SEED..$((SEED + 4999))"
-OPSIM = ".build/simulation/debug/covey-opsim"
+OPSIM = ".build/release/covey-opsim"
+OPSIM_WITH_DEFECTS = ".build/simulation/debug/covey-opsim"
 
 SHARDS = {
     "lifecycle-1": Shard(DRILLS, conda=KUBERNETES),
@@ -84,9 +85,9 @@ SHARDS = {
     "soak": Shard(DRILLS + " --seconds=600 --io-threads=3", is_in_memory=True),
     "memory": Shard(PYTEST + " -n 2 -rfEP", is_in_memory=True, minutes=135),
     "simulation": Shard(SIMULATION, make_targets="tools"),
-    "simulation-operations": Shard(f"{OPSIM} --seeds $SEED..$((SEED + 999)) --complete", make_targets="opsim", minutes=45),
-    "planted-defects-operations": Shard(f"{OPSIM} --seeds 1..1000 --break all", make_targets="opsim", minutes=45),
-    "simulation-unattended": Shard(f"{OPSIM} --seeds $SEED --unattended 500", make_targets="opsim", minutes=45),
+    "simulation-operations": Shard(f"{OPSIM} --seeds $SEED..$((SEED + 999)) --complete", make_targets="tools", minutes=45),
+    "planted-defects-operations": Shard(f"{OPSIM_WITH_DEFECTS} --seeds 1..1000 --break all", make_targets="opsim", minutes=45),
+    "simulation-unattended": Shard(f"{OPSIM} --seeds $SEED --unattended 500", make_targets="tools", minutes=45),
     "planted-defects": Shard("Tests/planted-defects.sh .build/release/covey-sim 1..2000", make_targets="tools"),
     "fuzz": Shard("Tests/Fuzz/run.sh all 60", make_targets="tools", is_in_memory=True),
     "address-sanitizer": Shard("Tests/Sanitizers/run.sh address", is_in_memory=True),

@@ -4,6 +4,8 @@ import COpenSSL
 import Glibc
 import Primitives
 
+@_silgen_name("RAND_set_rand_method") private func setRandomMethod(_ method: UnsafeRawPointer) -> Int32
+
 enum SeededOpenSSL {
     nonisolated(unsafe) private static var generator = SeededRandom(seed: 0)
 
@@ -25,8 +27,7 @@ enum SeededOpenSSL {
         }
         let method = UnsafeMutablePointer<Method>.allocate(capacity: 1)
         method.initialize(to: Method(bytes: fill, pseudoRandom: fill, status: { 1 }))
-        guard let setter = dlsym(nil, "RAND_set_rand_method") else { return false }
-        return unsafeBitCast(setter, to: (@convention(c) (UnsafeRawPointer) -> Int32).self)(method) == 1
+        return setRandomMethod(method) == 1
     }()
 
     static func seed(_ seed: UInt64) {
@@ -38,8 +39,8 @@ enum SeededOpenSSL {
     }
 }
 
-// OpenSSL 3.0 takes a millisecond to decode a key, even the one in a certificate, which was half of the simulator's time. These functions
-// take the place of the library's in this executable. Their results are immutable, so they can be shared.
+// OpenSSL 3.0 takes a millisecond to decode a key, even the one in a certificate, which was half of the simulator's time. The linker puts
+// these functions in the place of the library's (Package.swift). Their results are immutable, so they can be shared.
 
 nonisolated(unsafe) private var parsedCertificates: [[UInt8]: OpaquePointer] = [:]
 nonisolated(unsafe) private var parsedKeys: [[UInt8]: OpaquePointer] = [:]
@@ -59,7 +60,7 @@ private func decode(_ der: [UInt8], with decoder: (UnsafeMutablePointer<UnsafePo
     }
 }
 
-@_cdecl("PEM_read_bio_X509") public func readCertificateOnce(_ bio: OpaquePointer) -> OpaquePointer? {
+@_cdecl("__wrap_PEM_read_bio_X509") public func readCertificateOnce(_ bio: OpaquePointer) -> OpaquePointer? {
     guard let der = nextBlock("CERTIFICATE", in: bio),
         let certificate = parsedCertificates[der] ?? decode(der, with: { d2i_X509(nil, $0, $1) })
     else { return nil }
@@ -68,7 +69,7 @@ private func decode(_ der: [UInt8], with decoder: (UnsafeMutablePointer<UnsafePo
     return certificate
 }
 
-@_cdecl("PEM_read_bio_PrivateKey") public func readKeyOnce(_ bio: OpaquePointer) -> OpaquePointer? {
+@_cdecl("__wrap_PEM_read_bio_PrivateKey") public func readKeyOnce(_ bio: OpaquePointer) -> OpaquePointer? {
     guard let der = nextBlock("PRIVATE KEY", in: bio), let key = parsedKeys[der] ?? decode(der, with: { d2i_AutoPrivateKey(nil, $0, $1) })
     else { return nil }
     parsedKeys[der] = key
