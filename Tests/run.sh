@@ -107,7 +107,9 @@ finish() {
     for index in "${!names[@]}"; do
         [ "${results[index]}" = FAILED ] || continue
         printf 'FAILED: %s\n' "${names[index]}"
-        grep -aE -A 2 'recorded an issue|: error: |^FAILED|^ERROR |^failed |unexpected signal|Sanitizer' "$logs/$index" |
+        # Swift Testing announces each case with its arguments, which may look like errors.
+        grep -avE '^[^ ]+ (Test|Suite) .* (started\.|passed after .*)$' "$logs/$index" |
+            grep -aE -A 2 'recorded an issue|: error: |^FAILED|^ERROR |^failed |unexpected signal|Sanitizer' |
             head -n 24 | cut -c 1-240 || true
     done
     printf '== total: parts: %s passed, %s failed, %s skipped; tests: %s; %s s\n' \
