@@ -214,7 +214,8 @@ extension SimulatedCluster {
 extension SimulatedProcess {
     /// Proposes a membership change without the Cluster service's checks, as any other member could.
     fileprivate func propose(_ change: Membership.Change) {
-        let (kind, context) = change.entry(isLearner: replica!.state.membership[change.id]?.isLearner ?? false)
+        let membership = replica!.state.membership
+        let (kind, context) = change.entry(isLearner: membership[change.id]?.isLearner ?? false, learnersMax: membership.learnersMax)
         world.log(host.id, "proposes: \(change)")
         replica!.proposals.add(.confChange, .discard) {
             RaftPB.ConfChange(id: $0, type: .init(rawValue: kind), nodeId: change.id.rawValue, context: context).encoded()

@@ -15,6 +15,7 @@ final class SicknessChecker {
     private static let onset: Microseconds = 400_000
     /// In ticks: the longest time without a success. An election takes up to 20, and one with split votes twice that.
     private static let outageMax = 70
+    private static let timeoutTicks = 30
     private static let largeBytes = 1_200
     private static let slowBytesPerSecond = 2_000
 
@@ -92,12 +93,14 @@ final class SicknessChecker {
         let outage = (world.now - succeededAt[probe]!) / world.plan.tick
         // A leader cannot know of a write that is still crossing its link, nor whether its successor's link is slow too.
         let transit = sickness == .slowLink ? Self.largeBytes * 1_000_000 / Self.slowBytesPerSecond / world.plan.tick : 0
-        if outage > Self.outageMax + transit * sick.count {
+        // A write that was lost with one sick leader reaches the next one only after its client has timed out.
+        let retries = sickness == .slowLink ? Self.timeoutTicks * (sick.count - 1) : 0
+        if outage > Self.outageMax + transit * sick.count + retries {
             world.fail("no progress: no \(probe) for \(outage) ticks, while \(sick.map(\.id)) have a \(sickness)")
         }
 
         let target = world.hosts.filter { host in !sick.contains { $0 === host } }.randomElement(using: &world.random)!.id
-        let timeout = 30 * world.plan.tick
+        let timeout = Self.timeoutTicks * world.plan.tick
         guard probe != .renewal else { return renew(on: target, timeout: timeout) }
         let put = PutRequest(key: [0x70], value: Bytes(repeating: 1, count: probe == .smallWrite ? 1 : Self.largeBytes))
         world.call(target, RPC.KV.put, put, timeout: timeout) { [self] (result: Result<PutResponse, GRPCStatus>) in
