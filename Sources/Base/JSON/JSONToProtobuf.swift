@@ -9,8 +9,8 @@ package enum JSONGatewayParsingRules: Sendable {
     /// The rules of etcd 3.5: the last of duplicate names wins, and of two oneof members the higher field number wins. Enum names must be
     /// known, and base64 must be standard and padded.
     case v3_5
-    /// The rules since 3.6: a field must not appear twice, unknown enum names are ignored, and base64 may use either alphabet, with
-    /// or without padding.
+    /// The rules since 3.6: a field must not appear twice, unknown enum names are ignored, base64 may use either alphabet, with or
+    /// without padding, and a whole number may be written like 30.0.
     case v3_6
 }
 
@@ -128,10 +128,10 @@ extension JSONValue {
         case .bool:
             guard case .bool(let value) = self else { throw mismatch(path, "bool") }
             return value ? 1 : 0
-        case .int64: return UInt64(bitPattern: try integer(path, Int64.self))
-        case .uint64: return try integer(path, UInt64.self)
-        case .int32: return UInt64(bitPattern: Int64(try integer(path, Int32.self)))
-        case .uint32: return UInt64(try integer(path, UInt32.self))
+        case .int64: return UInt64(bitPattern: try integer(path, Int64.self, rules))
+        case .uint64: return try integer(path, UInt64.self, rules)
+        case .int32: return UInt64(bitPattern: Int64(try integer(path, Int32.self, rules)))
+        case .uint32: return UInt64(try integer(path, UInt32.self, rules))
         case .enumeration(let values):
             if case .string(let name) = self {
                 guard let number = values.number(of: name) else {
@@ -140,20 +140,34 @@ extension JSONValue {
                 }
                 return UInt64(bitPattern: Int64(number))
             }
-            return UInt64(bitPattern: Int64(try integer(path, Int32.self)))
+            return UInt64(bitPattern: Int64(try integer(path, Int32.self, rules)))
         case .string, .bytes, .message: unreachable("\(path) is not a numeric field")
         }
     }
 
-    private func integer<I: FixedWidthInteger>(_ path: String, _: I.Type) throws(JSONError) -> I {
+    private func integer<I: FixedWidthInteger>(_ path: String, _: I.Type, _ rules: JSONGatewayParsingRules) throws(JSONError) -> I {
         let text: String
         switch self {
         case .number(let literal): text = literal
         case .string(let quoted): text = quoted
         case .null, .bool, .array, .object: throw mismatch(path, "\(I.self)")
         }
-        guard isInteger(text), let value = I(text) else { throw mismatch(path, "\(I.self)") }
+        let digits = isInteger(text) ? text : rules == .v3_6 ? plainDigits(text) : nil
+        guard let digits, let value = I(digits) else { throw mismatch(path, "\(I.self)") }
         return value
+    }
+
+    /// Rewrites a whole number that has a fraction or an exponent, such as 30.0 or 1e3, without rounding it.
+    private func plainDigits(_ text: String) -> String? {
+        let parts = text.split(omittingEmptySubsequences: false) { $0 == "e" || $0 == "E" }
+        let halves = parts[0].split(separator: ".", omittingEmptySubsequences: false)
+        guard parts.count <= 2, halves.count <= 2, isInteger(String(halves[0])), halves.last != "",
+            let exponent = parts.count == 2 ? Int8(parts[1]) : 0
+        else { return nil }
+        let digits = halves.joined()
+        let shift = Int(exponent) - halves.dropFirst().joined().count
+        if shift >= 0 { return digits + String(repeating: "0", count: shift) }
+        return digits.suffix(-shift).allSatisfy { $0 == "0" } ? String(digits.dropLast(-shift)) : nil
     }
 
     /// Whether the text is an integer in JSON's syntax, without a plus sign, leading zeros or a fraction.

@@ -82,9 +82,17 @@ import Testing
     @Test(arguments: [
         (#"{"key":"YQ"}"#, RangeRequest(key: [0x61])), (#"{"key":"-_8="}"#, RangeRequest(key: [0xfb, 0xff])),
         (#"{"key":"YQ==","sort_order":"NOPE"}"#, RangeRequest(key: [0x61])),
+        (#"{"limit":30.0,"revision":"-1.5e1"}"#, RangeRequest(limit: 30, revision: -15)), (#"{"limit":0.0}"#, RangeRequest()),
+        (#"{"limit":9007199254740993.0,"revision":1E+2}"#, RangeRequest(limit: 9_007_199_254_740_993, revision: 100)),
     ]) func `the rules of 3.6 accept more spellings`(text: String, wanted: RangeRequest) throws {
         let bytes = try JSONValue(parsing: text).encoded(as: RangeRequest.descriptor, .v3_6)
         #expect(try RangeRequest(decoding: bytes) == wanted)
+    }
+
+    @Test(arguments: ["1.5", "1e-1", "1e19", "1.", ".0", "1e", "1.0.0", "01.0", "1.-0", "1.xe1", "", "-"])
+    func `the rules of 3.6 refuse what is no whole number`(text: String) throws {
+        let value = try JSONValue(parsing: #"{"limit":"\#(text)"}"#)
+        #expect(throws: JSONError.self) { try value.encoded(as: RangeRequest.descriptor, .v3_6) }
     }
 
     @Test func `the later rules skip a name in a list that they do not know`() throws {
