@@ -1,6 +1,7 @@
 """Third-party clients use a managed cluster with its default certificates: aetcd (gRPC) and etcd3gw (the JSON gateway)."""
 
 import asyncio
+import queue
 import threading
 
 import aetcd
@@ -70,6 +71,11 @@ def gateway_client(host, files):
     # The watch is established once its first response has arrived, so it sees these writes.
     threading.Thread(target=lambda: [c.put("gw/%d" % i, "z") for i in range(3)]).start()
     expect([next(events)["kv"]["key"] for _ in range(3)] == [b"gw/%d" % i for i in range(3)], "watch")
+    # The client parses each HTTP chunk by itself. If that fails, no event ever follows.
+    large = queue.Queue()
+    threading.Thread(target=lambda: large.put(next(events)), daemon=True).start()
+    c.put("gw/large", "x" * 1_000_000)
+    expect(len(large.get(timeout=120)["kv"]["value"]) == 1_000_000, "watch of a large value")
     cancel()
     with c.lock("lock", ttl=10) as lock:
         expect(lock.is_acquired(), "lock")

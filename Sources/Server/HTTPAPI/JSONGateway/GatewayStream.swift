@@ -22,14 +22,27 @@ extension GatewayResponseWriter {
     func line(_ line: Bytes) -> Int? { part(line, isLast: true) }
 }
 
-/// Sends lines as the chunks of one HTTP response.
+/// Limits the memory of all lines that are being assembled.
+final class GatewayLineBudget {
+    var freeBytes = 64 << 20
+}
+
+/// Sends lines as the chunks of one HTTP response. As with etcd, a line is one chunk, because clients such as etcd3gw parse each chunk.
+/// Only a line that exceeds `lineBytesMax` or the budget is split.
 final class GatewayHTTPResponseWriter: GatewayResponseWriter {
+    /// Enough for an event with two values of the default size limit, in Base64.
+    private static let lineBytesMax = 5 << 20
+
     // Unowned: it owns the calls.
     private unowned let server: HTTPServer
     private let call: ServerCall
     private let common: [(name: String, value: String)]
+    private let budget: GatewayLineBudget
+    private var unsent: Bytes = []
+    private var lineBytes = 0
 
-    init(_ server: HTTPServer, _ call: ServerCall, _ common: [(name: String, value: String)]) {
+    init(_ server: HTTPServer, _ call: ServerCall, _ common: [(name: String, value: String)], _ budget: GatewayLineBudget) {
+        self.budget = budget
         self.server = server
         self.call = call
         self.common = common
@@ -42,7 +55,22 @@ final class GatewayHTTPResponseWriter: GatewayResponseWriter {
         server.startChunks(call, status: status, headers: headers)
     }
 
-    func part(_ text: Bytes, isLast: Bool) -> Int? { server.sendChunk(call, isLast ? text + [0x0a] : text) }
+    deinit { budget.freeBytes += unsent.count }
+
+    func part(_ text: Bytes, isLast: Bool) -> Int? {
+        lineBytes = isLast ? 0 : lineBytes + text.count
+        if !isLast, lineBytes <= Self.lineBytesMax, text.count <= budget.freeBytes {
+            budget.freeBytes -= text.count
+            unsent += text
+            return server.queuedBytes(call)
+        }
+        var chunk = exchange(&unsent, with: [])
+        budget.freeBytes += chunk.count
+        chunk += text
+        if isLast { chunk.append(0x0a) }
+        return server.sendChunk(call, chunk)
+    }
+
     func end() { server.endChunks(call) }
 }
 

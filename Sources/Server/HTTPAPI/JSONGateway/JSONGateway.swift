@@ -15,6 +15,7 @@ package final class JSONGateway {
     private unowned let api: ClientAPI
     private unowned let server: HTTPServer
     private let methods: [String: MethodDescriptor]
+    private let lineBudget = GatewayLineBudget()
     let codec: GatewayCodec
     /// Whether to reject client certificates with a common name while authentication is enabled, because the gateway would ignore that
     /// name. Set when client certificates are required.
@@ -79,7 +80,7 @@ package final class JSONGateway {
                 server.respond(call, status: status, headers: common + headers, body: body)
             }
         case .stream:
-            let stream = GatewayStream(api, gatewayCall, gatewayVersion, sink: GatewayHTTPResponseWriter(server, call, common))
+            let stream = GatewayStream(api, gatewayCall, gatewayVersion, sink: GatewayHTTPResponseWriter(server, call, common, lineBudget))
             stream.start(request.body, codec) { [unowned self] failure in
                 let (headers, body) = gatewayVersion.error(failure)
                 server.respond(call, status: 500, headers: common + headers, body: body)
