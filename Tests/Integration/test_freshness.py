@@ -1,11 +1,13 @@
 """Checks docs/spec/freshness.md: writes through one member, and immediately reads from another one whose disk is slow."""
 
+import concurrent.futures
 import itertools
 import os
 import re
 import threading
 
 import grpc
+import pytest
 
 from harness import ROOT
 from harness.checks import expect
@@ -190,3 +192,36 @@ def test_a_restarted_member_serves_only_once_it_has_caught_up(scenario):
     follower.start("existing", failpoints=SLOW_DISK)
     first = until("the member serves", lambda: follower.call("KV/Range", key=b"key", serializable=True), 60)
     assert first.header.revision == revision
+
+
+@pytest.mark.parametrize("method", ["Cluster/MemberUpdate", "Maintenance/Alarm", "KV/Compact"])
+def test_a_member_that_restarts_alone_authorizes_no_change_with_its_old_state(scenario, method):
+    c = scenario.cluster(3, flags={"covey": ["--bcrypt-cost", "4"]})
+    leader, (late, other) = c.leader(), c.followers()
+    fields = {
+        "Cluster/MemberUpdate": dict(ID=other.id, peerURLs=["http://127.0.0.1:1"]),
+        "Maintenance/Alarm": dict(action="ACTIVATE", memberID=other.id, alarm="CORRUPT"),
+        "KV/Compact": dict(revision=late.put("key", "value").header.revision)}[method]
+    late.stop()
+    leader.call("Auth/UserAdd", name="root", password="secret")
+    leader.call("Auth/RoleAdd", name="root")
+    leader.call("Auth/UserGrantRole", user="root", role="root")
+    leader.call("Auth/AuthEnable")
+    for node in (leader, other):
+        node.pause()
+    late.start("existing", failpoints=SLOW_DISK)
+    until("the member serves alone", late.status)
+    def change():
+        try:
+            return late.call(method, seconds=60, **fields)
+        except grpc.RpcError as error:
+            return error_text(error)
+
+    # The call is most likely waiting when the leader appears.
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        early = pool.submit(change)
+        late.status()
+        for node in (leader, other):
+            node.resume()
+        assert isinstance(early.result(), str), "an anonymous caller has made the change"
+    until("the change is refused for its caller", lambda: "user name is empty" in change(), 60)

@@ -39,10 +39,21 @@ package final class MethodTable {
         case linearizable
     }
 
+    /// The unary methods that only read or defragment this member's own store. All others wait until it has caught up once.
+    private static let servedAlone = Set(
+        [
+            RPC.KV.range, RPC.Cluster.memberList, RPC.Maintenance.status, RPC.Maintenance.hash, RPC.Maintenance.hashKV,
+            RPC.Maintenance.defragment, RPC.Changes.read,
+        ].map(\.path) + ["/grpc.health.v1.Health/Check"])
+
     func add(_ method: String, _ serve: @escaping UnaryHandler) {
         invariant(unary[method] == nil, "\(method) is registered twice")
         unary[method] = { [unowned self] caller, message, reply in
             member.loop.assertOwner()
+            // A member that has started without a quorum may still know users who were deleted while it was down.
+            if !member.catchUp.hasBeenCurrent, !Self.servedAlone.contains(method) {
+                return waiters.afterReadIndex(message, reply) { serve(caller, $0, reply) }
+            }
             if caller.token != nil, waiters.isBehindToken(of: caller, isLongCall: caller.lifetime != nil && waiting.contains(method)) {
                 return waiters.afterReadIndex(message, reply) { serve(caller, $0, reply) }
             }

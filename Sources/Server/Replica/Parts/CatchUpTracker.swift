@@ -15,6 +15,8 @@ package final class CatchUpTracker: ReplicaPart {
     static let refusal = GRPCStatus(.unavailable, "covey: this member is catching up with the leader; try again later")
 
     package private(set) var stage = Stage.unconfirmed
+    /// False while the state may lack what was committed before this member started.
+    package private(set) var hasBeenCurrent = false
     private let reads: Reads
     private let maintenance: StoreMaintenance
     private var isConfirming = false
@@ -83,6 +85,7 @@ package final class CatchUpTracker: ReplicaPart {
     private func enter(_ next: Stage) {
         guard next != stage else { return }
         stage = next
+        if next == .current { hasBeenCurrent = true }
         guard next != .behind else { return }
         if next == .current, exchange(&ticksBehind, with: 0) >= settings.electionTicks {
             report("caught up with the leader", [("applied-index", "\(state.appliedIndex)")])
