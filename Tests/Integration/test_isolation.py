@@ -171,6 +171,8 @@ def test_anonymous_endpoints_name_no_keys(scenario):
     node.put("/secret/team/key", bytes(200_000))
 
     def names_keys(path, certificate=None, token=None):
+        # Only the client port has that page.
+        certificate = certificate or ("client" if path == "/debug/vars" else None)
         connection = (
             http.client.HTTPSConnection(node.host, CLIENT_PORT, timeout=30, context=cluster.certificates.context(certificate))
             if certificate else http.client.HTTPConnection(node.host, METRICS_PORT, timeout=30))

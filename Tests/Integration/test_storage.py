@@ -431,3 +431,12 @@ def test_file_system_without_fallocate(scenario):
         node.stop()
         unrelated_start_error(node)
     print("%d write calls" % writes)
+
+
+def test_the_longest_names_of_users_and_roles_reach_a_new_member(scenario):
+    c = scenario.cluster(1)
+    for method, more in (("Auth/RoleAdd", {}), ("Auth/UserAdd", dict(options=dict(no_password=True)))):
+        c[1].refused("INVALID_ARGUMENT etcdserver: name length exceeds 32768 bytes", method, name="n" * 32769, **more)
+        c[1].call(method, name="n" * 32768, **more)
+    new = c.add(2)
+    expect(list(new.call("Auth/UserList").users) == list(new.call("Auth/RoleList").roles) == ["n" * 32768], "the names are missing")

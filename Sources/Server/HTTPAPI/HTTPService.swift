@@ -69,6 +69,9 @@ package final class HTTPService {
             if JSONGateway.isGatewayPath(path) { return gateway.serve(request, call, peer, common) }
             if path == "/v3" { return respond(call, .moved(to: "/v3/", request.method), common) }
         }
+        if path == "/debug/vars" {
+            return respond(call, request.method == "GET" ? variables(showsKeys: maySeeKeys(request, peer)) : .methodNotAllowed(), common)
+        }
         observability(request, path, peer) { [unowned self] response in respond(call, response ?? .notFound, common) }
     }
 
@@ -90,7 +93,6 @@ package final class HTTPService {
             return metrics(maySeeKeys(request, peer)) {
                 done(PlainHTTPResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], $0))
             }
-        case "/debug/vars": return done(get { variables(showsKeys: maySeeKeys(request, peer)) })
         case "/health":
             guard request.method == "GET" else { return done(.methodNotAllowed()) }
             return health(request, done)
@@ -158,19 +160,19 @@ package final class HTTPService {
             linearizableRead: stopped ?? linearizableRead)
     }
 
-    /// Redacts the value of --access-log-prefixes, the only flag that contains keys.
-    private static func redactingKeys(_ arguments: [String]) -> [String] {
-        let flag = "access-log-prefixes"
-        return zip([""] + arguments, arguments).map { previous, argument in
-            if previous.drop(while: { $0 == "-" }) == flag { return "REDACTED" }
-            return argument.drop(while: { $0 == "-" }).hasPrefix(flag + "=") ? "--\(flag)=REDACTED" : argument
+    private static func redacting(_ flags: [String], in arguments: [String]) -> [String] {
+        zip([""] + arguments, arguments).map { previous, argument in
+            if flags.contains(String(previous.drop { $0 == "-" })) { return "REDACTED" }
+            return flags.first { argument.drop { $0 == "-" }.hasPrefix($0 + "=") }.map { "--\($0)=REDACTED" } ?? argument
         }
     }
 
     private func variables(showsKeys: Bool) -> PlainHTTPResponse {
         var writer = JSONWriter()
         writer.beginArray()
-        for argument in showsKeys ? settings.arguments : Self.redactingKeys(settings.arguments) { writer.string(argument) }
+        // --access-log-prefixes is the only flag that contains keys.
+        let hidden = ["discovery-user", "discovery-password"] + (showsKeys ? [] : ["access-log-prefixes"])
+        for argument in Self.redacting(hidden, in: settings.arguments) { writer.string(argument) }
         writer.endArray()
         let arguments = String(decoding: writer.bytes, as: UTF8.self)
         let id = api.member.identity.member

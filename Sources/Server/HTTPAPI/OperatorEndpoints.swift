@@ -22,6 +22,9 @@ package final class OperatorEndpoints: ClientCertificateObserver {
     /// of an adopted cluster need that, because their certificates have other names.
     package var isAuthEnabled: () -> Bool = { true }
 
+    /// Whether --client-cert-auth is on. Without it, no certificate is root's.
+    package var certificatesNameUsers = true
+
     /// Per-client load since the previous call. Set as soon as clients are served.
     package var load: () -> (nanoseconds: UInt64, clients: [ClientTrafficStats]) = { (0, []) }
 
@@ -54,8 +57,8 @@ package final class OperatorEndpoints: ClientCertificateObserver {
 
     package func serve(_ request: HTTPRequest, _ peer: PeerIdentity) -> PlainHTTPResponse {
         let isOpen = ["/covey/storage-format", "/covey/clients"].contains(request.path) && !isAuthEnabled()
-        guard isOpen || peer.isTLS && peer.commonName == "root" else {
-            return .text(403, "this endpoint requires a client certificate with the common name root\n")
+        guard isOpen || certificatesNameUsers && peer.isTLS && peer.commonName == "root" else {
+            return .text(403, "this endpoint requires a client certificate with the common name root, and --client-cert-auth\n")
         }
         switch (request.method, request.path) {
         case ("GET", "/covey/clients"): return .json(clients.json(at: now(), for: peer.host).text() + "\n")

@@ -12,8 +12,9 @@ import Testing
 private struct PlainSigner: TokenSigner {
     var canSign = true
 
-    func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) -> Bytes? {
-        canSign ? user + bytes("/\(authRevision)/\(unixTime + 300)") : nil
+    func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) throws(GRPCStatus) -> Bytes {
+        guard canSign else { throw EtcdError.verifyOnlyKey }
+        return user + bytes("/\(authRevision)/\(unixTime + 300)")
     }
 
     func verify(_ token: Bytes, unixTime: Int64) -> AuthIdentity? {
@@ -225,11 +226,16 @@ private struct PlainSigner: TokenSigner {
                 == EtcdError.verifyOnlyKey)
     }
 
+    @Test func `a login at a member that signs its tokens creates no simple token`() throws {
+        let (auth, _) = try enabled([])
+        let clock = ApplyClock(now: 0, unixTime: 1000)
+        #expect(throwing { _ = try auth.authenticate(name: "root", tokenPrefix: "", index: 9, isAwaited: false, clock: clock) } != nil)
+        #expect(auth.identify(token: bytes(".9"), clock: clock) == nil)
+    }
+
     @Test func `authenticating an unknown user also costs a password check`() throws {
         let (auth, _) = try enabled([])
-        let check = try auth.passwordCheck(for: "nobody")
-        #expect(check.hash.count == 60)
-        #expect(check.authRevision == auth.revision)
+        #expect(try auth.passwordHash(for: "nobody").count == 60)
     }
 
     // MARK: simple tokens

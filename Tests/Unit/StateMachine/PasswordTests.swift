@@ -53,11 +53,11 @@ import Testing
         try auth.userAdd(name: "root", password: "p", hashedPassword: "", noPassword: false, into: &batch)
         try auth.userGrantRole(user: "root", role: "root", into: &batch)
         try auth.enable(into: &batch)
-        let known = try auth.passwordCheck(for: "root")
-        #expect(quick.matches(bytes("p"), hash: known.hash))
-        let unknown = try auth.passwordCheck(for: "nobody")
-        #expect(!quick.matches(bytes("p"), hash: unknown.hash))
+        let known = try auth.passwordHash(for: "root")
+        #expect(quick.matches(bytes("p"), hash: known))
+        let unknown = try auth.passwordHash(for: "nobody")
+        #expect(!quick.matches(bytes("p"), hash: unknown))
         // It really is computed: the library accepts its settings.
-        #expect(Bcrypt.crypt(bytes("p"), setting: unknown.hash.map { CChar(bitPattern: $0) } + [0])?.count == 60)
+        #expect(Bcrypt.crypt(bytes("p"), setting: unknown.map { CChar(bitPattern: $0) } + [0])?.count == 60)
     }
 }

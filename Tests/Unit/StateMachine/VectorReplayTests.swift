@@ -137,8 +137,8 @@ private final class MiniServer {
         case "Auth/AuthStatus": kind = .authStatus(try AuthStatusRequest(decoding: body))
         case "Auth/Authenticate":
             let request = try AuthenticateRequest(decoding: body)
-            let check = try state.auth.passwordCheck(for: request.name)
-            guard ReadableHasher().matches(request.password.bytes, hash: check.hash) else { throw EtcdError.authFailed }
+            let hash = try state.auth.passwordHash(for: request.name)
+            guard ReadableHasher().matches(request.password.bytes, hash: hash) else { throw EtcdError.authFailed }
             let parts = try AuthenticateResponse(decoding: recorded).token.split(separator: ".")
             let index = try #require(parts.last.flatMap { LogIndex($0) })
             return try propose(

@@ -18,7 +18,7 @@ extension StateMachine {
             guard let identity = auth.identify(token: token, clock: clock) else { throw EtcdError.invalidAuthToken }
             return identity
         }
-        if let name = caller.commonName, !caller.isGateway {
+        if let name = caller.commonName, !caller.isGateway, settings.certificatesNameUsers {
             return AuthIdentity(user: Bytes(name.utf8), authRevision: auth.revision)
         }
         return .anonymous

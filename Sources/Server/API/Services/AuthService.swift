@@ -32,7 +32,11 @@ final class AuthService {
         addReplicated(service + "UserGrantRole", AuthUserGrantRoleRequest.self, in: methods)
         addReplicated(service + "UserRevokeRole", AuthUserRevokeRoleRequest.self, in: methods)
         addReplicated(service + "UserList", AuthUserListRequest.self, in: methods)
-        addReplicated(service + "RoleAdd", AuthRoleAddRequest.self, in: methods)
+        methods.add(service + "RoleAdd", for: .administrator, AuthRoleAddRequest.self) {
+            [unowned self] (identity, request, reply) throws(GRPCStatus) in
+            try RequestChecks.name(request.name)
+            member.proposals.add(request, identity: identity, reply)
+        }
         addReplicated(service + "RoleDelete", AuthRoleDeleteRequest.self, in: methods)
         addReplicated(service + "RoleRevokePermission", AuthRoleRevokePermissionRequest.self, in: methods)
         addReplicated(service + "RoleList", AuthRoleListRequest.self, in: methods)
@@ -63,7 +67,7 @@ final class AuthService {
             member.reads.linearizable { [unowned self] failure in
                 if let failure { return member.respond(reply, .failure(failure)) }
                 guard state.auth.isEnabled else { return member.respond(reply, .failure(EtcdError.authNotEnabled)) }
-                authenticate(request, caller, reply, attempt: 0)
+                authenticate(request, caller, reply)
             }
         }
     }
@@ -79,6 +83,7 @@ final class AuthService {
         methods.add(service + "UserAdd", AuthUserAddRequest.self) {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
             let identity = try state.requireAdmin(caller)
+            try RequestChecks.name(request.name)
             var request = request
             if request.options?.noPassword == true || request.name.isEmpty {
                 request.password = ""
@@ -120,24 +125,27 @@ final class AuthService {
     /// entry, so the user could not log in on that member.
     private var membersAcceptHashedPasswords: Bool { state.membership.version?.supportsV3MembershipRequests ?? true }
 
-    private func authenticate(_ request: AuthenticateRequest, _ caller: Caller, _ reply: Reply, attempt: Int) {
-        let check: AuthStore.PasswordCheck
-        do throws(GRPCStatus) { check = try state.auth.passwordCheck(for: request.name) } catch {
+    private func authenticate(_ request: AuthenticateRequest, _ caller: Caller, _ reply: Reply) {
+        let hash: Bytes
+        do throws(GRPCStatus) { hash = try state.auth.passwordHash(for: request.name) } catch {
             return member.respond(reply, .failure(error))
         }
         let password = request.password.bytes
         let hasher = hasher
-        passwords.run(caller, reply, { hasher.matches(password, hash: check.hash) }) { [unowned self] (matches: Bool) in
+        passwords.run(caller, reply, { hasher.matches(password, hash: hash) }) { [unowned self] (matches: Bool) in
             guard matches else { return member.respond(reply, .failure(EtcdError.authFailed)) }
-            guard state.auth.revision == check.authRevision || attempt > 10 else {
-                // Users were changed while the password was compared, so the result may no longer be valid.
-                return authenticate(request, caller, reply, attempt: attempt + 1)
-            }
             var random = SystemRandomNumberGenerator()
             let prefix = SimpleTokens.makePrefix(using: &random)
             let etcdPeers = member.transport?.etcdPeerVersions ?? []
             state.auth.tokens.issuesPreviousIndex = etcdPeers.contains { $0 >= .firstWithPreviousIndexTokens }
-            member.proposals.add(InternalAuthenticateRequest(name: request.name, simpleToken: prefix), reply)
+            let applied = Reply.body { [unowned self] result in
+                // A change of the password may have preceded the login in the log. Nobody must learn the token then.
+                guard case .success = result, (try? state.auth.passwordHash(for: request.name)) != hash else {
+                    return member.respond(reply, result)
+                }
+                member.loop.schedule(after: 0) { [weak self] in self?.authenticate(request, caller, reply) }
+            }
+            member.proposals.add(InternalAuthenticateRequest(name: request.name, simpleToken: prefix), applied)
         }
     }
 }

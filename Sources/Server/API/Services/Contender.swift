@@ -197,7 +197,7 @@ final class Contender {
             guard case .failure(let status) = result, !member.isStopped, member.state.lessor.contains(LeaseID(lease)) else { return }
             // The user may have lost the permission since it queued.
             var root = Caller()
-            root.commonName = "root"
+            root.login = member.state.auth.rootLogin
             let isTransient = status.code == .unavailable || status == EtcdError.tooManyRequests
             member.loop.schedule(after: member.settings.electionTimeout) { [self] in withdraw(place, as: isTransient ? caller : root) }
         }

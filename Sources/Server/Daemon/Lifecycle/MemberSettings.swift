@@ -43,6 +43,7 @@ extension ServerConfiguration {
         state.lease.persistCheckpoints = gates["LeaseCheckpointPersist"]
         state.tokenTimeToLive = Nanoseconds(authTokenTTLSeconds) * .second
         state.learnersMax = Int(learnersMax)
+        state.certificatesNameUsers = clientTLS.requiresClientCertificate
         state.remembersCompactionHashes = gates["CompactHashCheck"]
     }
 

@@ -129,6 +129,7 @@ final class RunningServer {
         do {
             let logger = logger
             tls = try ServerTLS(configuration) { text in logger.info("\(text)") }
+            if AuthTokenOptions(configuration.authToken)?.type == "" { signer = NoTokens() }
             if let options = AuthTokenOptions(configuration.authToken), options.type == "jwt" {
                 do throws(JWTTokens.Failure) { signer = try JWTTokens(options.options) } catch {
                     logger.error("problem loading JWT options", ["error": .text(GoErrorText.asGo("\(error)"))])
@@ -465,6 +466,7 @@ final class RunningServer {
         // Not during the request, whose own connection is among them.
         operators.dismissClients = { [loop, weak server] in loop.schedule(after: 0) { server?.dismissClients() } }
         api.cluster.withoutClients = { [unowned self] in withoutClients($0) }
+        operators.certificatesNameUsers = configuration.clientTLS.requiresClientCertificate
         http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate
         http.gateway.observeNamedCertificate = { [operators] in operators.usedGateway($0) }
         let feed = MetricsCollector(configuration, api, streams: Set(api.methods.streams.keys), logger)

@@ -2,10 +2,17 @@
 
 import CLI
 import Crypto
+import GRPC
 import JSON
 import Linux
 import Primitives
 import StateMachine
+
+/// An empty --auth-token turns logins off, so that only certificates name users.
+struct NoTokens: TokenSigner {
+    func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) throws(GRPCStatus) -> Bytes { throw EtcdError.authFailed }
+    func verify(_ token: Bytes, unixTime: Int64) -> AuthIdentity? { nil }
+}
 
 struct JWTTokens: TokenSigner {
     private let signer: JWTSigner?
@@ -13,8 +20,6 @@ struct JWTTokens: TokenSigner {
     private let seconds: Int64
 
     struct Failure: Error, CustomStringConvertible { var description: String }
-
-    var canSign: Bool { signer != nil }
 
     init(_ options: [String: String]) throws(Failure) {
         guard let method = options["sign-method"], let algorithm = JWTAlgorithm(rawValue: method) else {
@@ -43,8 +48,8 @@ struct JWTTokens: TokenSigner {
         } catch let error as Failure { throw error } catch { throw Failure(description: "auth: \(error)") }
     }
 
-    func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) -> Bytes? {
-        guard let signer else { return nil }
+    func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) throws(GRPCStatus) -> Bytes {
+        guard let signer else { throw EtcdError.verifyOnlyKey }
         var writer = JSONWriter()
         writer.beginObject()
         writer.name("exp")
@@ -54,7 +59,7 @@ struct JWTTokens: TokenSigner {
         writer.name("username")
         writer.string(String(decoding: user, as: UTF8.self))
         writer.endObject()
-        return try? signer.sign(payload: writer.bytes)
+        do { return try signer.sign(payload: writer.bytes) } catch { throw GRPCStatus(.internal, "cannot sign a token: \(error)") }
     }
 
     func verify(_ token: Bytes, unixTime: Int64) -> AuthIdentity? {

@@ -36,6 +36,11 @@ package enum RequestChecks {
         try AuthStore.checkGrantedRange(permission)
     }
 
+    /// The name of a new user or role becomes a key in snapshot files, whose format allows 32,768 bytes.
+    package static func name(_ name: ByteString) throws(GRPCStatus) {
+        guard name.bytes.count <= 32_768 else { throw GRPCStatus(.invalidArgument, "etcdserver: name length exceeds 32768 bytes") }
+    }
+
     /// Refuses a password that is too long for bcrypt, or that contains a NUL byte, at which the system's `crypt` would truncate it.
     package static func password(_ password: ByteString) throws(GRPCStatus) {
         guard password.bytes.count <= passwordBytesMax else { throw EtcdError.passwordTooLong }

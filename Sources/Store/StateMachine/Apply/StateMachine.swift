@@ -27,6 +27,8 @@ package final class StateMachine {
         package var lease = Lessor.Settings()
         package var learnersMax = Membership.learnersMaxDefault
         package var authRules = AuthStore.CompatibilityRules.current
+        /// Whether the common name of a client's certificate counts as its user, as with --client-cert-auth.
+        package var certificatesNameUsers = true
         package var tokenTimeToLive = SimpleTokens.defaultTimeToLive
         /// Whether each compaction computes and keeps a hash, so that members can compare them to detect corruption.
         package var remembersCompactionHashes = false

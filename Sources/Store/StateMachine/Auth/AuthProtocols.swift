@@ -1,5 +1,6 @@
 // The services that authentication needs from the Crypto module: password hashes and signed tokens.
 
+import GRPC
 import Primitives
 
 /// bcrypt reads no further than this many bytes of a password.
@@ -7,11 +8,8 @@ package let passwordBytesMax = 72
 
 /// Makes and checks signed tokens (JWT), which can replace simple tokens.
 package protocol TokenSigner: Sendable {
-    /// Whether tokens can be created. False if only a public key is configured, which can only verify them.
-    var canSign: Bool { get }
-
     /// Creates a token for the user and auth revision. It expires after the signer's TTL, counted from `unixTime` (in seconds).
-    func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) -> Bytes?
+    func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) throws(GRPCStatus) -> Bytes
 
     /// The identity in the token, if its algorithm, signature and expiry are valid.
     func verify(_ token: Bytes, unixTime: Int64) -> AuthIdentity?

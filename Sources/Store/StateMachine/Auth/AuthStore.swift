@@ -219,23 +219,14 @@ package final class AuthStore {
 
     // MARK: authenticating
 
-    /// The inputs of a password check, which is slow and must run on another thread. Afterwards the proposer compares `authRevision` with
-    /// the store's, and retries if it has changed.
-    package struct PasswordCheck: Sendable {
-        /// The bcrypt hash to compare with. An unknown user gets a dummy hash, so that timing does not reveal which users exist.
-        package var hash: Bytes
-        package var authRevision: UInt64
-    }
-
     private static let dummyPasswordHash = Bytes("$2a$10$CwTycUXWue0Thq9StjUM0uJ8H7E7hV8uQ9vYlqm4nD1mZy7wqkM7S".utf8)
 
-    package func passwordCheck(for name: ByteString) throws(GRPCStatus) -> PasswordCheck {
+    /// The bcrypt hash to compare a password with. An unknown user gets a dummy hash, so that timing does not reveal which users exist.
+    package func passwordHash(for name: ByteString) throws(GRPCStatus) -> Bytes {
         guard isEnabled else { throw EtcdError.authNotEnabled }
-        guard let user = users[name.bytes] else {
-            return PasswordCheck(hash: AuthStore.dummyPasswordHash, authRevision: revision)
-        }
+        guard let user = users[name.bytes] else { return AuthStore.dummyPasswordHash }
         guard !user.noPassword else { throw EtcdError.noPasswordUser }
-        return PasswordCheck(hash: user.passwordHash, authRevision: revision)
+        return user.passwordHash
     }
 
     /// Applies an Authenticate entry, whose password the proposer has checked, and returns the token. A simple token is registered on every
@@ -247,14 +238,13 @@ package final class AuthStore {
         guard let user = users[name.bytes] else { throw EtcdError.authFailed }
         guard !user.noPassword else { throw EtcdError.noPasswordUser }
         guard let signer else {
+            // A member that issues no simple tokens proposes no prefix. Anybody could guess the rest of such a token.
+            guard !tokenPrefix.isEmpty else { throw EtcdError.authFailed }
             tokens.assign(Bytes("\(tokenPrefix).\(index)".utf8), to: user.name, now: clock.now)
             return "\(tokenPrefix).\(tokens.issuesPreviousIndex ? index - 1 : index)"
         }
         guard isAwaited else { return "" }
-        guard let token = signer.sign(user: user.name, authRevision: revision, unixTime: clock.unixTime) else {
-            throw EtcdError.verifyOnlyKey
-        }
-        return String(decoding: token, as: UTF8.self)
+        return String(decoding: try signer.sign(user: user.name, authRevision: revision, unixTime: clock.unixTime), as: UTF8.self)
     }
 
     /// The identity for a token; nil if the token is unknown or expired. A simple token always has the current auth revision. An unknown
@@ -265,6 +255,9 @@ package final class AuthStore {
     }
 
     package func login(of identity: AuthIdentity) throws(GRPCStatus) -> Login { Login(try validUser(identity)) }
+
+    /// For what the server does on its own behalf. Nil if there is no user root, which authentication needs.
+    package var rootLogin: Login? { users[AuthStore.root].map { Login($0) } }
 
     package func identify(_ login: Login) throws(GRPCStatus) -> AuthIdentity {
         guard !login.user.isDeleted, let user = users[login.user.name] else { throw EtcdError.permissionDenied }
