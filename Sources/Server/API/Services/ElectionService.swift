@@ -65,6 +65,8 @@ final class ElectionService {
         put.key = leader.key
         put.value = value
         put.lease = leader.lease
+        // Without a lease, the key would outlive its leader, and block the election for good.
+        put.ignoreLease = leader.lease == 0
         let txn = TxnRequest(
             compare: [Compare(leader.key, createdAt: leader.rev)], success: [RequestOp(request: .requestPut(put))], failure: [])
         client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
