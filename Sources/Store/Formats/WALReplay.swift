@@ -4,6 +4,8 @@
 import Primitives
 
 package struct WALReplay: Sendable {
+    private static let confChangeKind: UInt64 = 1
+
     /// The snapshot from which the replay starts. Entries up to its index are skipped.
     package let start: WALSnapshotRecord
     package private(set) var identity: WALMemberIdentity?
@@ -70,6 +72,7 @@ package struct WALReplay: Sendable {
         case .snapshot:
             let snapshot = try reader.snapshot(record)
             if snapshot.index == 0, let stamp = reader.stamp, snapshot.confState == stamp.bytes { return }
+            if snapshot == .replayGuard { return }
             snapshots.append(snapshot)
             guard snapshot.index == start.index else { return }
             guard snapshot.term == start.term else { throw notFound(reader.file, record.offset) }
@@ -111,9 +114,10 @@ package struct WALReplay: Sendable {
                 .gap(after: start.index + UInt64(entries.count), found: entry.index), file: file, offset: offset)
         }
         if position < UInt64(entries.count) {
-            // Committed entries cannot be replaced, and a leader writes each index only once.
+            // Committed entries cannot be replaced, and a leader writes each index only once. Only etcd's --force-new-cluster replaces
+            // uncommitted ones within their term, with changes of the membership.
             let old = entries[Int(position)]
-            let settled = entry.index <= state?.commit ?? 0 || entry.term == old.term
+            let settled = entry.index <= state?.commit ?? 0 || entry.term == old.term && entry.kind != Self.confChangeKind
             guard !settled || entry == old else {
                 throw LogDamage(.rewritten(index: entry.index), file: file, offset: offset)
             }

@@ -224,7 +224,8 @@ extension WALSegmentReader {
     package func entry(_ record: WALRecord) throws(LogDamage) -> WALEntry {
         // etcd 3.7 omits an entry's type field when it is 0. The term and the index are never 0, so they are always present.
         let fields = try fields(record, required: 3, mayLack: 1, bytesField: 4)
-        guard fields.numbers.0 <= 2 else { throw undecodable(record) }
+        // The checksum does not cover a record's type. One flipped bit turns a hard state into what looks like an empty membership change.
+        guard fields.numbers.0 == 0 || fields.numbers.0 <= 2 && fields.bytes != nil else { throw undecodable(record) }
         return WALEntry(
             term: fields.numbers.1, index: fields.numbers.2, kind: fields.numbers.0, data: fields.bytes)
     }

@@ -297,6 +297,22 @@ import Testing
         }
     }
 
+    @Test(arguments: [1, 2, 3] as [Term], [1, 0xb71f_7532_0dc0_6a6c] as [UInt64])
+    func `a hard state whose type is damaged replaces no entry`(term: Term, vote: UInt64) throws {
+        var (bytes, encoder) = (Bytes(), WALEncoder())
+        WALEncoder.appendChecksum(0, to: &bytes)
+        encoder.append(WALMemberIdentity(member: MemberID(1), cluster: ClusterID(2)), to: &bytes)
+        encoder.append(WALSnapshotRecord(), to: &bytes)
+        encoder.append(WALEntry(term: term, index: 1, data: [1]), to: &bytes)
+        // The type follows the length word and its own field number.
+        let type = bytes.count + 9
+        encoder.append(WALHardState(term: term, vote: MemberID(vote), commit: 1), to: &bytes)
+        encoder.append(WALEntry(term: term, index: 2, data: [2]), to: &bytes)
+        try #require(bytes[type] == 3)
+        bytes[type] ^= 1
+        #expect(throws: LogDamage.self) { try WALTests.replay(bytes) }
+    }
+
     @Test func `a torn record in a segment that is not the last is damage`() throws {
         let sample = Sample(zeroTail: 0)
         #expect(throws: LogDamage.self) {
