@@ -43,6 +43,7 @@ package final class Replica: ReplicaPart {
     package init(_ storage: RecoveredStorage, settings: ReplicaSettings, loop: EventLoop) {
         var raftSettings = settings.raft
         (raftSettings.id, raftSettings.electionTicks) = (storage.state.settings.member, settings.electionTicks)
+        raftSettings.startsMembersFromSnapshot = true
         let raft = RaftNode(settings: raftSettings, seed: loop.randomNumber(), restart: storage.restart)
         let context = ReplicaContext(settings, loop, raft, storage.state, storage.store)
         disk = storage.loader.disk

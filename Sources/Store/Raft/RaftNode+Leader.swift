@@ -62,7 +62,8 @@ extension RaftNode {
         guard peer.needsProbe || isBehind && !peer.isBlocked else { return false }
 
         let previous = peer.next - 1
-        guard let previousTerm = log.term(at: previous) ?? log.compacted.term(at: previous), !isSnapshotCheaper(for: peer) else {
+        let prefersSnapshot = previous == 0 && settings.startsMembersFromSnapshot || isSnapshotCheaper(for: peer)
+        guard let previousTerm = log.term(at: previous) ?? log.compacted.term(at: previous), !prefersSnapshot else {
             sendSnapshot(slot)
             return false
         }

@@ -21,6 +21,9 @@ package struct Settings: Sendable {
     /// Whether committed entries may be applied before they are on this member's own disk. The driver must then not store anything
     /// durably beyond `stableIndex`.
     package var appliesBeforeStable = false
+    /// Whether a member with an empty log gets a snapshot although the leader has all entries. It then takes over the configuration, and
+    /// does not have to decide again which of the earlier changes were valid.
+    package var startsMembersFromSnapshot = false
     /// Bugs to inject on purpose. Only the simulator sets them, to prove that its checks detect them.
     package var injectedBugs: InjectedBugs = []
 

@@ -85,7 +85,7 @@ import Testing
         for change in [
             Membership.Change.add(learner), .promote(MemberID(5)), .remove(MemberID(5)), .update(MemberID(5), peerURLs: ["v"]),
         ] {
-            let entry = change.entry(isLearner: true)
+            let entry = change.entry(isLearner: true, learnersMax: 1)
             #expect(Membership.Change(kind: entry.kind, node: MemberID(5), context: entry.context ?? []) == change)
         }
     }
@@ -145,6 +145,30 @@ import Testing
         #expect(restored.removed == [MemberID(1)])
         #expect(restored.version == ClusterVersion(3, 5))
         #expect(restored.downgrade == .init(isEnabled: true, target: "3.4.0"))
+    }
+
+    @Test func `a learner that the member's own limit refused is admitted by its promotion, also after a restart`() throws {
+        let store = InMemoryStore()
+        var (membership, batch) = (Membership(), StoreBatch(number: 1))
+        try membership.apply(.add(member(1)), into: &batch)
+        try membership.apply(.add(member(2, learner: true)), into: &batch)
+        for id in UInt64(3)...5 {
+            let refusal = failure { try membership.apply(.add(member(id, learner: true)), limit: id == 5 ? 1 : nil, into: &batch) }
+            #expect(refusal == EtcdError.tooManyLearners)
+        }
+        for change in [Membership.Change.update(MemberID(3), peerURLs: ["http://moved:1"]), .remove(MemberID(4))] {
+            #expect(failure { try membership.apply(change, into: &batch) } == EtcdError.memberNotFound)
+        }
+        store.submit(batch)
+        try membership.restore(store.view())
+        #expect(membership.members.map(\.id.rawValue) == [1, 2])
+        try membership.apply(.promote(MemberID(3)), into: &batch)
+        #expect(membership.voters.map(\.peerURLs) == [["http://h1:2380"], ["http://moved:1"]])
+        // One was removed, one was refused by its proposer's limit, and one was never added.
+        for id in UInt64(4)...6 {
+            #expect(failure { try membership.apply(.promote(MemberID(id)), into: &batch) } == EtcdError.memberNotFound)
+        }
+        #expect(membership.refusedLearners.isEmpty)
     }
 
     // MARK: strict reconfiguration

@@ -192,7 +192,7 @@ package final class ClusterService {
         _ change: Membership.Change, _ reply: Reply, _ done: @escaping () -> Bytes
     ) throws(GRPCStatus) {
         try check(change)
-        let entry = change.entry(isLearner: state.membership[change.id]?.isLearner ?? false)
+        let entry = change.entry(isLearner: state.membership[change.id]?.isLearner ?? false, learnersMax: state.membership.learnersMax)
         let removesSelf = change == .remove(member.identity.member)
         let applied = Reply.body { [unowned self] result in
             // This member may learn of its removal from its peers before it applies the entry. The request has then succeeded.

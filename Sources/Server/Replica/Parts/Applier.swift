@@ -158,6 +158,10 @@ package final class Applier: ReplicaPart {
         }
         switch result.effect {
         case .none, .leaseRevoked: break
+        case .learnerAdmitted(let id):
+            raft.applyConfChange(ConfChange(.addLearnerNode, id), at: entry.index)
+            journal(.info, .membershipChanged, [("change", "added learner \(id) above --max-learners"), ("index", "\(entry.index)")])
+            emit(.membershipChanged)
         default: emit(.effect(result.effect, entry))
         }
         guard !data.isEmpty else { return }
@@ -182,6 +186,8 @@ package final class Applier: ReplicaPart {
         if let change = applied.change, applied.failure == nil {
             journal(.info, .membershipChanged, [("change", "\(change)"), ("index", "\(entry.index)")])
             emit(.membershipChanged)
+        } else if let change = applied.change, let failure = applied.failure {
+            warn("a membership change was refused and has no effect", [("change", "\(change)"), ("error", "\(failure)")])
         }
         if let waiter = proposals.takeWaiter(applied.requestID) {
             responder.respond(waiter.reply, applied.failure.map { .failure($0) } ?? .success([]))

@@ -28,6 +28,8 @@ package struct ApplyResult: Equatable {
         /// A lease was revoked. Keep-alive calls that were waiting for its revocation can now get their response.
         case leaseRevoked(LeaseID)
         case clusterVersionChanged(ClusterVersion, from: ClusterVersion?)
+        /// A learner that this member had refused has started. The caller must add it to Raft's configuration.
+        case learnerAdmitted(MemberID)
         /// The member must stop, because its state would diverge from the other members'.
         case halt(HaltReason)
     }

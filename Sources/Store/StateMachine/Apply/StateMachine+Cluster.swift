@@ -41,11 +41,13 @@ extension StateMachine {
         return .clusterVersionChanged(version, from: former)
     }
 
-    func applyAttributes(_ request: MembershipPB.ClusterMemberAttrSetRequest) {
+    func applyAttributes(of id: MemberID, name: String, clientURLs: [String]) -> ApplyResult.SideEffect {
+        let isNew = membership.admitRefusedLearner(id, into: &kv.batch)
         // If the member was removed in the meantime, the entry is ignored, consistently on all members.
-        _ = membership.publish(
-            MemberID(request.memberID), name: request.memberAttributes?.name ?? "",
-            clientURLs: request.memberAttributes?.clientUrls ?? [], into: &kv.batch)
+        _ = membership.publish(id, name: name, clientURLs: clientURLs, into: &kv.batch)
+        guard isNew else { return .none }
+        recordConfState()
+        return .learnerAdmitted(id)
     }
 
     func applyDowngrade(_ request: MembershipPB.DowngradeInfoSetRequest) {
@@ -74,7 +76,7 @@ extension StateMachine {
             guard member.publish(attributesJSON: Bytes(request.val.utf8)) else {
                 return ApplyResult(requestID: request.id, effect: .halt(.undecodableEntry(index: index)))
             }
-            _ = membership.publish(id, name: member.name, clientURLs: member.clientURLs, into: &kv.batch)
+            applied.effect = applyAttributes(of: id, name: member.name, clientURLs: member.clientURLs)
         }
         // All other v2 requests come from v2 API clients and are ignored, because Covey does not store v2 keys.
         return applied

@@ -88,7 +88,10 @@ extension StateMachine {
                 let request = try MembershipPB.ClusterVersionSetRequest(decoding: body)
                 return try applyClusterVersion(request.ver, index: index)
             case RequestKind.memberAttributesSet:
-                applyAttributes(try MembershipPB.ClusterMemberAttrSetRequest(decoding: body))
+                let request = try MembershipPB.ClusterMemberAttrSetRequest(decoding: body)
+                let attributes = request.memberAttributes
+                return applyAttributes(
+                    of: MemberID(request.memberID), name: attributes?.name ?? "", clientURLs: attributes?.clientUrls ?? [])
             case RequestKind.downgradeInfoSet:
                 applyDowngrade(try MembershipPB.DowngradeInfoSetRequest(decoding: body))
             case RequestKind.downgradeVersionTest:

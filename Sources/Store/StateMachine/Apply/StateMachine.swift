@@ -110,7 +110,7 @@ package final class StateMachine {
     }
 
     /// Stores a ConfState derived from the member list. Valid only while Raft is not in a joint configuration.
-    private func recordConfState() {
+    func recordConfState() {
         recordConfState(voters: membership.voters.map(\.id), learners: membership.members.filter(\.isLearner).map(\.id))
     }
 
@@ -162,10 +162,12 @@ package final class StateMachine {
     /// `index`.
     package func adopt(snapshotDocument: Bytes, index: LogIndex, term: Term) throws(SnapshotMembershipError) {
         let document = try Membership(learnersMax: settings.learnersMax, snapshotDocument: snapshotDocument)
-        // The v2 membership document does not record a downgrade in progress, but the store's table does.
+        // The v2 membership document records neither a downgrade in progress nor refused learners, but the store's table does.
+        let refused = membership.refusedLearners
         membership = Membership(
             learnersMax: settings.learnersMax, members: document.members, removed: document.removed,
             version: document.version ?? membership.version, downgrade: membership.downgrade)
+        membership.refusedLearners = refused
         membership.storeAll(into: &kv.batch)
         recordConfState()
         appliedIndex = max(appliedIndex, index)
@@ -267,8 +269,10 @@ package final class StateMachine {
             return applied
         }
         applied.change = change
+        // This member runs, so the cluster has admitted it.
+        let limit = MemberRecord.learnerLimit(in: entry.context ?? []) ?? (node == settings.member ? .max : nil)
         do {
-            try membership.apply(change, into: &kv.batch)
+            try membership.apply(change, limit: limit, into: &kv.batch)
             applied.node = node
             applied.removesSelf = change == .remove(settings.member)
         } catch {

@@ -9,17 +9,17 @@ import JSON
 import Primitives
 
 extension MemberRecord {
-    package var json: Bytes {
-        GoJSON.object { writer in
-            writer.name("id")
-            writer.number(id.rawValue)
-            writer.strings("peerURLs", peerURLs)
-            if isLearner {
-                writer.name("isLearner")
-                writer.bool(true)
-            }
-            writeAttributes(&writer)
+    package var json: Bytes { GoJSON.object { write(to: &$0) } }
+
+    private func write(to writer: inout JSONWriter) {
+        writer.name("id")
+        writer.number(id.rawValue)
+        writer.strings("peerURLs", peerURLs)
+        if isLearner {
+            writer.name("isLearner")
+            writer.bool(true)
         }
+        writeAttributes(&writer)
     }
 
     private func writeAttributes(_ writer: inout JSONWriter) {
@@ -29,6 +29,22 @@ extension MemberRecord {
 
     /// The `context` field of the ConfChange that adds this member.
     package var additionContext: Bytes { json }
+
+    /// The `context` field of the ConfChange that adds this learner. It has the proposer's --max-learners, so that all members come to the
+    /// same result, whatever their own. etcd ignores that.
+    func learnerContext(limit: Int) -> Bytes {
+        GoJSON.object { writer in
+            write(to: &writer)
+            writer.name("learnersMax")
+            writer.number(UInt64(clamping: limit))
+        }
+    }
+
+    /// Nil for an entry that etcd or Covey 0.1.0 proposed.
+    static func learnerLimit(in context: Bytes) -> Int? {
+        guard let limit = GoJSON.parse(context)?.number("learnersMax"), limit > 0 else { return nil }
+        return Int(clamping: limit)
+    }
 
     package static func promotionContext(_ id: MemberID) -> Bytes {
         GoJSON.object { writer in
@@ -98,9 +114,9 @@ extension Membership.Change {
     }
 
     /// The kind and context of the entry that proposes this change.
-    package func entry(isLearner: Bool) -> (kind: Int32, context: Bytes?) {
+    package func entry(isLearner: Bool, learnersMax: Int) -> (kind: Int32, context: Bytes?) {
         switch self {
-        case .add(let member): (member.isLearner ? 3 : 0, member.additionContext)
+        case .add(let member): member.isLearner ? (3, member.learnerContext(limit: learnersMax)) : (0, member.additionContext)
         case .promote(let id): (0, MemberRecord.promotionContext(id))
         case .remove: (1, nil)
         case .update(let id, let peerURLs): (2, MemberRecord.updateContext(id, peerURLs: peerURLs, isLearner: isLearner))

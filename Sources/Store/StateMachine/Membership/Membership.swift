@@ -55,6 +55,8 @@ package struct Membership {
     package private(set) var removed: Set<MemberID> = []
     package private(set) var version: ClusterVersion?
     package private(set) var downgrade = Downgrade()
+    /// The learners that this member refused by its own limit, because their entries had none. The cluster's limit may have been higher.
+    var refusedLearners: [MemberID: MemberRecord] = [:]
 
     package init(learnersMax: Int = learnersMaxDefault) { self.learnersMax = learnersMax }
 
@@ -78,14 +80,15 @@ package struct Membership {
     // MARK: configuration changes
 
     /// Validates a membership change, with the checks in etcd's order. Only the check at apply time is authoritative.
-    package func check(_ change: Change) throws(GRPCStatus) {
+    /// `limit` replaces this member's own limit of learners.
+    package func check(_ change: Change, limit: Int? = nil) throws(GRPCStatus) {
         guard !removed.contains(change.id) else { throw EtcdError.memberNotFound }
         switch change {
         case .add(let member):
             guard byID[member.id] == nil else { throw EtcdError.memberExists }
             guard !isUsed(member.peerURLs, exceptBy: nil) else { throw EtcdError.peerURLExists }
             if member.isLearner {
-                guard byID.values.count(where: \.isLearner) < learnersMax else { throw EtcdError.tooManyLearners }
+                guard byID.values.count(where: \.isLearner) < limit ?? learnersMax else { throw EtcdError.tooManyLearners }
             }
         case .promote(let id):
             guard let member = byID[id] else { throw EtcdError.memberNotFound }
@@ -100,8 +103,22 @@ package struct Membership {
         }
     }
 
-    package mutating func apply(_ change: Change, into batch: inout StoreBatch) throws(GRPCStatus) {
-        try check(change)
+    package mutating func apply(_ change: Change, limit: Int? = nil, into batch: inout StoreBatch) throws(GRPCStatus) {
+        if var learner = refusedLearners[change.id] {
+            switch change {
+            case .promote: admitRefusedLearner(change.id, into: &batch)
+            case .add, .remove: setRefused(change.id, nil, into: &batch)
+            case .update(_, let peerURLs):
+                learner.peerURLs = peerURLs
+                setRefused(change.id, learner, into: &batch)
+            }
+        }
+        do { try check(change, limit: limit) } catch {
+            if case .add(let learner) = change, limit == nil, error == EtcdError.tooManyLearners {
+                setRefused(learner.id, learner, into: &batch)
+            }
+            throw error
+        }
         switch change {
         case .add(let member):
             put(member, into: &batch)
@@ -121,6 +138,24 @@ package struct Membership {
             member.peerURLs = peerURLs
             put(member, into: &batch)
         }
+    }
+
+    /// Adds a refused learner after all, because it has started or is being promoted: the cluster must have admitted it.
+    /// False if `id` is no such learner.
+    @discardableResult
+    mutating func admitRefusedLearner(_ id: MemberID, into batch: inout StoreBatch) -> Bool {
+        guard let learner = refusedLearners[id] else { return false }
+        setRefused(id, nil, into: &batch)
+        // A snapshot may have brought the outcome meanwhile.
+        guard byID[id] == nil, !removed.contains(id) else { return false }
+        put(learner, into: &batch)
+        return true
+    }
+
+    private mutating func setRefused(_ id: MemberID, _ learner: MemberRecord?, into batch: inout StoreBatch) {
+        refusedLearners[id] = learner
+        let key = Membership.refusedPrefix + Membership.storeKey(id)
+        if let learner { batch.put(.cluster, key, learner.json) } else { batch.delete(.cluster, key) }
     }
 
     private func isUsed(_ peerURLs: [String], exceptBy id: MemberID?) -> Bool {
@@ -204,6 +239,7 @@ package struct Membership {
 
     private static let versionKey = Bytes("clusterVersion".utf8)
     private static let downgradeKey = Bytes("downgrade".utf8)
+    private static let refusedPrefix = Bytes("refusedLearner/".utf8)
 
     package mutating func restore(_ view: any StoreView) throws(StoreLoadError) {
         self = Membership(learnersMax: learnersMax)
@@ -224,6 +260,14 @@ package struct Membership {
             removed.insert(id)
             return true
         }
+        view.scan(.cluster, from: Membership.refusedPrefix, to: Membership.refusedPrefix + [.max]) { key, value in
+            guard let learner = MemberRecord(json: Bytes(value)) else {
+                failure = .badRecord(.cluster, Bytes(key))
+                return false
+            }
+            refusedLearners[learner.id] = learner
+            return true
+        }
         if let failure { throw failure }
         view.get(.cluster, Membership.versionKey.rawSpan) { value in
             if let value { version = ClusterVersion(String(decoding: Bytes(value), as: UTF8.self)) }
@@ -240,6 +284,9 @@ package struct Membership {
         batch.clear(.cluster)
         for member in members { batch.put(.members, Membership.storeKey(member.id), member.json) }
         for id in removed.sorted() { batch.put(.membersRemoved, Membership.storeKey(id), Bytes("removed".utf8)) }
+        for (id, learner) in refusedLearners.sorted(by: { $0.key < $1.key }) {
+            batch.put(.cluster, Membership.refusedPrefix + Membership.storeKey(id), learner.json)
+        }
         if let version { batch.put(.cluster, Membership.versionKey, Bytes(version.description.utf8)) }
         if downgrade != Downgrade() { batch.put(.cluster, Membership.downgradeKey, downgrade.json) }
         putStorageVersion(into: &batch)
