@@ -4,10 +4,12 @@ With `--subject=etcd35` the same tests run on etcd members, which shows that the
 """
 
 import json
+import shutil
 import threading
 import time
 
 import grpc
+import pytest
 
 from harness.checks import Failure, expect
 from harness.cluster import Watch, Writer, error_text, until
@@ -245,6 +247,42 @@ def test_restart_all(scenario):
             expect(node.call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys[0] == b"leased", "the lease has its key")
         expect(c[1].hash() == before, "HashKV differs after " + how)
         c.same()
+
+
+def test_a_member_whose_removal_was_not_committed_can_force_a_new_cluster(scenario):
+    c = scenario.cluster(4, flags={"all": ["--strict-reconfig-check=false"]})
+    leader, (survivor, *others) = c.leader(), c.followers()
+    leader.put("key", "value")
+    c.same()
+    removed, index = survivor.id, survivor.status().raftIndex
+    for node in others:
+        node.pause()
+    with pytest.raises(grpc.RpcError):
+        leader.call("Cluster/MemberRemove", ID=removed, seconds=2)
+    expect(survivor.status().raftIndex == index, "the removal was committed")
+    for node in c:
+        node.kill()
+    for flags in (["--force-new-cluster"], []):
+        survivor.start(flags=flags)
+        until("the member serves alone", lambda: survivor.get("key") == b"value")
+        survivor.kill()
+
+
+def test_a_new_cluster_can_be_forced_on_another_members_host(scenario):
+    c = scenario.cluster(2)
+    c[1].put("key", "value")
+    for node in c:
+        node.kill()
+    c[2].wipe()
+    shutil.copytree(c[1].data, c[2].data)
+    c[2].start(flags=["--force-new-cluster"])
+    until("the member serves alone", lambda: c[2].get("key") == b"value")
+
+
+def test_an_update_stores_no_url_that_etcd_could_not_parse(scenario):
+    node = scenario.cluster(1)[1]
+    members = node.call("Cluster/MemberUpdate", ID=node.id, peerURLs=[" " + node.peer_url]).members
+    assert members[0].peerURLs == [node.peer_url]
 
 
 def test_force_new_cluster(scenario):

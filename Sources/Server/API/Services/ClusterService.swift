@@ -62,8 +62,8 @@ package final class ClusterService {
         methods.add("/etcdserverpb.Cluster/MemberUpdate", for: .administrator, MemberUpdateRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             // Validate the URLs first: etcd members crash when they apply an update with unparsable URLs.
-            guard PeerURLs.validated(request.peerURLs) != nil else { throw EtcdError.memberBadURLs }
-            try propose(.update(MemberID(request.id), peerURLs: request.peerURLs), reply) { [unowned self] in
+            guard let urls = PeerURLs.validated(request.peerURLs) else { throw EtcdError.memberBadURLs }
+            try propose(.update(MemberID(request.id), peerURLs: urls), reply) { [unowned self] in
                 var response = MemberUpdateResponse()
                 response.header = state.responseHeaderWithoutRevision
                 response.members = memberList()

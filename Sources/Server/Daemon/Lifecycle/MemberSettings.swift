@@ -52,7 +52,8 @@ extension ServerConfiguration {
         var owner = DataOwnershipCheck()
         owner.directory = dataDirectory
         owner.name = name
-        owner.peerURLs = advertisePeerURLs.map(\.description)
+        // The last copy of the data may have been carried to the host of another member.
+        if !forceNewCluster { owner.peerURLs = advertisePeerURLs.map(\.description) }
         owner.member = expectedMember
         owner.cluster = expectedCluster
         return owner

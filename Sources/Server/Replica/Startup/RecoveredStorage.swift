@@ -119,17 +119,45 @@ package struct RecoveredStorage {
     /// deliberately discards the ack watermark and any fence.
     private mutating func forceNewCluster() throws {
         var known = Set(state.membership.members.map(\.id))
-        for entry in restart.entries where entry.kind == .confChange {
+        var isLearner = state.membership[state.settings.member]?.isLearner ?? false
+        var ownRemovals: [LogIndex] = []
+        for entry in restart.entries where entry.kind == .confChange && entry.index > state.appliedIndex {
             guard let change = try? RaftPB.ConfChange(decoding: entry.data ?? []) else { continue }
+            if change.type == .confChangeRemoveNode, MemberID(change.nodeId) == state.settings.member {
+                ownRemovals.append(entry.index)
+                continue
+            }
+            if change.type == .confChangeAddNode, MemberID(change.nodeId) == state.settings.member { isLearner = false }
             if change.type == .confChangeRemoveNode { known.remove(MemberID(change.nodeId)) } else { known.insert(MemberID(change.nodeId)) }
         }
+        let isRemoved = state.membership.removed.contains(state.settings.member) || ownRemovals.contains { $0 <= restart.hardState.commit }
+        guard !isLearner, !isRemoved else {
+            throw BootError.refused(
+                "--force-new-cluster needs a voter, and this member \(isRemoved ? "was removed" : "is a learner"). Nothing was changed. "
+                    + "Use a voter's data, or export this member's as a snapshot file, and restore that")
+        }
+        let rewritten = blank(ownRemovals)
         let own = MemberRecord(id: state.settings.member, peerURLs: ["http://localhost:2380"])
         let appended = Bootstrap.forceNewCluster(
             &restart, self: own.id, known: known.sorted(),
             addSelf: { RaftPB.ConfChange(type: .confChangeAddNode, nodeId: own.id.rawValue, context: own.additionContext).encoded() },
             remove: { RaftPB.ConfChange(type: .confChangeRemoveNode, nodeId: $0.rawValue).encoded() })
-        for entry in appended { log.append(term: entry.term, index: entry.index, kind: UInt64(entry.kind.rawValue), data: entry.data) }
+        for entry in rewritten + appended {
+            log.append(term: entry.term, index: entry.index, kind: UInt64(entry.kind.rawValue), data: entry.data)
+        }
         log.set(WALHardState(term: restart.hardState.term, vote: restart.hardState.vote, commit: restart.hardState.commit))
         try log.sync()
+    }
+
+    /// Empties these uncommitted entries, and returns the log from the first one on. It gets a new term, as entries that replace others do.
+    private mutating func blank(_ indexes: [LogIndex]) -> [Entry] {
+        guard let first = restart.entries.firstIndex(where: { indexes.contains($0.index) }) else { return [] }
+        let term = max(restart.hardState.term, restart.entries.last?.term ?? 0) + 1
+        let rewritten = restart.entries[first...].map { old in
+            let isKept = !indexes.contains(old.index)
+            return Entry(term: term, index: old.index, kind: isKept ? old.kind : .normal, data: isKept ? old.data : nil)
+        }
+        restart.entries[first...] = rewritten[...]
+        return rewritten
     }
 }
