@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import time
 
+import grpc
 import pytest
 
 from harness.checks import expect
@@ -188,6 +189,272 @@ def test_import_needs_the_flag(scenario):
     refused([], EX_CONFIG, IMPORT_FLAG, "covey util import")
     refused([IMPORT_FLAG, "--expected-member-id", "1"], EX_CONFIG, "holds the data of member", "Nothing was changed")
     expect(fingerprint(node.data) == before, "who is refused changes nothing")
+
+
+def test_an_import_that_would_exhaust_the_quota_is_refused(scenario):
+    """Values just above a page take two in Covey's store."""
+    node = scenario.cluster(1, kind="etcd35")[1]
+    for number in range(3000):
+        node.call("KV/Put", key=b"%d" % number, value=scenario.random.randbytes(4100))
+    node.call("Maintenance/Defragment")
+    quota = "--quota-backend-bytes=%d" % (node.status().dbSize * 1.15)
+    node.stop()
+    before = fingerprint(node.data)
+    node.kind = "covey"
+    assert node.start(flags=[IMPORT_FLAG, quota]).ended() == 1 and "Raise --quota-backend-bytes" in node.log()
+    assert fingerprint(node.data) == before
+
+
+def test_a_log_whose_tail_force_new_cluster_has_replaced_is_imported(scenario):
+    c = scenario.cluster(3, kind="etcd35")
+    leader, followers = c.leader(), c.followers()
+    leader.put("committed", "1")
+    for node in followers:
+        node.kill()
+    with pytest.raises(grpc.RpcError):
+        leader.call("KV/Put", seconds=1, key=b"uncommitted")
+    leader.kill()
+    leader.start("existing", flags=["--force-new-cluster"])
+    until("etcd serves alone", lambda: leader.put("forced", "1"))
+    leader.stop()
+    leader.kind = "covey"
+    leader.start("existing", flags=[IMPORT_FLAG])
+    until("Covey serves the data", lambda: leader.get("forced") == b"1")
+
+
+def listed(node):
+    return {member.ID: member.isLearner for member in node.call("Cluster/MemberList").members}
+
+
+def add_learner(node, port):
+    return node.call("Cluster/MemberAdd", peerURLs=[f"http://127.0.0.1:{port}"], isLearner=True).member.ID
+
+
+@pytest.mark.parametrize("kind", ["covey", *(pytest.param(kind, marks=pytest.mark.qualify(kind)) for kind in ("etcd36", "etcd37"))])
+def test_the_import_has_the_learners_that_a_raised_limit_admitted(scenario, kind):
+    c = scenario.cluster(1, kind=kind, flags={name: ["--max-learners=3"] for name in (kind, "covey")})
+    node = c[1]
+    until("the first learner runs", c.add(2, kind, learner=True).responds)
+    promoted = c.add(3, kind, learner=True)
+    until("the second learner runs", promoted.responds)
+    add_learner(node, 1)
+    node.refused("FAILED_PRECONDITION etcdserver: too many learner members in cluster",
+                 "Cluster/MemberAdd", peerURLs=["http://127.0.0.1:3"], isLearner=True)
+    c.promote(promoted)
+    before = listed(node)
+    assert sorted(before.values()) == [False, False, True, True]
+    for member in (node, promoted):
+        until("the promotion is applied", lambda: listed(member) == before)
+        member.stop()
+        if kind == "covey":
+            util(member, "export", member.data, "--in-place")
+        member.kind = "covey"
+        member.start("existing", flags=[IMPORT_FLAG])
+        until("the member accepts writes", lambda: member.put("key", "value"))
+        assert listed(member) == before
+
+
+@pytest.mark.parametrize("kind", ["covey", pytest.param("etcd36", marks=pytest.mark.qualify("etcd36"))])
+def test_a_new_member_has_the_learners_that_its_own_limit_would_refuse(scenario, kind):
+    c = scenario.cluster(1, kind=kind)
+    node = c[1]
+    node.stop()
+    node.start("existing", flags=["--max-learners=2"])
+    c.ready()
+    until("the first learner runs", c.add(2, kind, learner=True, flags=["--max-learners=2"]).responds)
+    voter = c.add(3, kind, learner=True, flags=["--max-learners=2"])
+    c.promote(voter)
+    node.call("Cluster/MemberRemove", ID=c[2].member)
+    c.forget(c[2])
+    if kind != "covey":
+        for member in c:
+            convert_to(member, "covey")
+    new = c.add(4, "covey")
+    assert listed(new) == listed(node) == {member.id: False for member in c}
+
+
+@pytest.mark.qualify("etcd36")
+def test_a_new_member_follows_an_etcd_leader_that_has_a_higher_limit_of_learners(scenario):
+    c = scenario.cluster(1, kind="etcd36", flags={"etcd36": ["--max-learners=3"]})
+    until("the first learner runs", c.add(2, "etcd36", learner=True).responds)
+    c.promote(c.add(3, "etcd36", learner=True))
+    until("the second learner runs", c.add(4, "etcd36", learner=True).responds)
+    new = c.add(5, "covey", learner=True)
+    c.promote(new)
+    new.put("key", "value")
+    assert listed(new) == listed(c[1])
+
+
+@pytest.mark.qualify("etcd36")
+def test_a_member_that_was_down_catches_up_on_the_learners_that_its_own_limit_refuses(scenario):
+    c = scenario.cluster(3, kind="etcd36", flags={"etcd36": ["--max-learners=3", "--strict-reconfig-check=false"]})
+    leader, late = c.leader(), c.followers()[0]
+    late.stop()
+    for number in (4, 5, 6):
+        until("the learner runs", c.add(number, "etcd36", learner=True, via=leader).responds)
+    c.promote(c[5])
+    late.kind = "covey"
+    late.start("existing", flags=[IMPORT_FLAG])
+    until("the member accepts writes", lambda: late.put("key", "value"))
+    assert listed(late) == listed(leader)
+    leader.call("Maintenance/MoveLeader", targetID=late.id)
+    c.promote(c[6])
+    late.kill()
+    late.start("existing")
+    until("the member accepts writes", lambda: late.put("key", "value"))
+    assert listed(late) == listed(leader) == {member.id: member is c[4] for member in c}
+
+
+def test_a_new_member_ignores_the_changes_that_etcd_has_refused(scenario):
+    """etcd 3.5.1 logs a second learner, and the promotion of an unknown ID, before it refuses them."""
+    c = scenario.cluster(1, kind="etcd35")
+    node = c[1]
+    first = add_learner(node, 1)
+    node.refused("FAILED_PRECONDITION etcdserver: too many learner members in cluster",
+                 "Cluster/MemberAdd", peerURLs=["http://127.0.0.1:2"], isLearner=True)
+    node.refused("NOT_FOUND etcdserver: member not found", "Cluster/MemberPromote", ID=7)
+    node.call("Cluster/MemberRemove", ID=first)
+    new = c.add(2, "covey")
+    assert listed(new) == listed(node) == {member.id: False for member in c}
+
+
+@pytest.mark.parametrize("kind", ["etcd35", *(pytest.param(kind, marks=pytest.mark.qualify(kind)) for kind in ("etcd36", "etcd37"))])
+def test_etcd_starts_on_the_export_of_a_cluster_that_had_two_learners(scenario, kind):
+    c = scenario.cluster(1, kind=kind, flags={"covey": ["--max-learners=2"]})
+    node = c[1]
+    convert_to(node, "covey")
+    first, second = add_learner(node, 1), add_learner(node, 2)
+    node.call("Cluster/MemberUpdate", ID=second, peerURLs=["http://127.0.0.1:3"])
+    node.call("Cluster/MemberRemove", ID=first)
+    for to in (kind, "covey", kind):
+        node.put("key", to)
+        convert_to(node, to)
+        assert node.get("key") == to.encode() and listed(node) == {node.id: False, second: True}
+
+
+def test_the_limit_of_the_member_that_proposes_a_learner_holds_for_all(scenario):
+    c = scenario.cluster(3, kind="covey")
+    c[1].stop()
+    c[1].start("existing", flags=["--max-learners=2"])
+    c.ready()
+    for number in (4, 5):
+        c.add(number, learner=True, via=c[1], start=False)
+    c[1].put("key", "value")
+    for number in (2, 3):
+        assert c[number].get("key") and listed(c[number]) == listed(c[1])
+
+
+def test_the_import_ignores_the_voters_from_before_a_restore(scenario, env):
+    c = scenario.cluster(3, kind="etcd35")
+    node, former = c[1], c[2].id
+    for member in c:
+        member.stop()
+    shutil.move(node.data, node.data + ".old")
+    subprocess.run([
+        env.etcd35 + "/etcdutl", "snapshot", "restore", node.data + ".old/member/snap/db", "--skip-hash-check", "--data-dir", node.data,
+        "--name", node.name, "--initial-cluster", f"{node.name}={node.peer_url}", "--initial-advertise-peer-urls", node.peer_url,
+    ], check=True)
+    node.start("existing")
+    until("etcd serves alone", lambda: node.put("key", "value"))
+    node.refused("NOT_FOUND etcdserver: member not found", "Cluster/MemberRemove", ID=former)
+    convert_to(node, "covey")
+
+
+def test_the_import_refuses_a_member_list_whose_voters_raft_does_not_count(scenario):
+    """When etcd 3.5.1 changes the URL of a learner, it lists it as a voter."""
+    node = scenario.cluster(1, kind="etcd35", flags={"etcd35": ["--snapshot-count=3"]})[1]
+    learner = add_learner(node, 1)
+    node.call("Cluster/MemberUpdate", ID=learner, peerURLs=["http://127.0.0.1:2"])
+    assert not listed(node)[learner]
+    for number in range(20):
+        node.put("key", str(number))
+    node.stop()
+    before = fingerprint(node.data)
+    with pytest.raises(AssertionError, match="remove that member and add it again"):
+        util(node, "import", node.data, "--in-place")
+    assert fingerprint(node.data) == before
+    node.start("existing")
+    until("the learner is removed", lambda: node.call("Cluster/MemberRemove", ID=learner))
+    convert_to(node, "covey")
+
+
+def test_a_conversion_keeps_files_that_it_does_not_know(scenario, env):
+    node = scenario.cluster(1, kind="etcd35")[1]
+    fill(node)
+    node.stop()
+    names = ["backup.db", "store.bak", "wal.bak"]
+    for name in names:
+        with open(f"{node.data}/member/{name}", "w") as file:
+            file.write(name)
+    for tool, own in (("import", ["covey.json", "store"]), ("export", [])):
+        subprocess.run([env.covey, "util", tool, node.data, "--in-place"], check=True)
+        assert set(os.listdir(node.data + "/member")) - {"lock"} == {*names, *own, "snap", "wal"}
+
+
+def refused_conversion(node, tool):
+    """Returns the error, and checks that no file is gone."""
+    def files():
+        return {os.path.join(directory, name) for directory, _, names in os.walk(node.data) for name in names if name[-4:] != ".tmp"}
+    before = files()
+    done = subprocess.run([node.cluster.env.covey, "util", tool, node.data, "--in-place"], capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and before <= files(), done
+    return done.stderr
+
+
+def test_the_data_of_an_etcd_that_ran_without_an_export_is_kept(scenario):
+    node = scenario.cluster(1, kind="covey", flags={"etcd35": ["--snapshot-count=20"]})[1]
+    node.put("before", "1")
+    node.stop()
+    node.kind = "etcd35"
+    node.start("existing")
+    until("etcd has replayed the log", lambda: node.get("before"))
+    assert "a running etcd" in refused_conversion(node, "export")
+    for number in range(50):
+        node.put("after", str(number))
+    node.stop()
+    advice = "move member/covey.json and member/store elsewhere"
+    assert advice in refused_conversion(node, "export")
+    node.kind = "covey"
+    node.start("existing", flags=[IMPORT_FLAG])
+    assert node.ended() != 0 and advice in node.log()
+    os.rename(node.data + "/member/covey.json", node.data + "/covey.json")
+    assert "both etcd's database and Covey's store" in refused_conversion(node, "import")
+    os.rename(node.data + "/member/store", node.data + "/store")
+    node.start("existing", flags=[IMPORT_FLAG])
+    until("Covey serves all data", lambda: (node.get("before"), node.get("after")) == (b"1", b"49"))
+
+
+@pytest.mark.parametrize("restorer", ["covey", "etcd"])
+@pytest.mark.parametrize("kind", ["etcd35", *(pytest.param(kind, marks=pytest.mark.qualify(kind)) for kind in ("etcd36", "etcd37"))])
+def test_etcd_starts_on_restored_data_only_after_an_export(scenario, env, kind, restorer):
+    """The restored keys are in no entry, so etcd must not rebuild its database from the log."""
+    node = scenario.cluster(1, kind="etcd35")[1]
+    node.put("restored", "1")
+    node.stop()
+    shutil.move(node.data, node.data + ".old")
+    subprocess.run([
+        *([env.covey, "util"] if restorer == "covey" else [env.etcd35 + "/etcdutl"]),
+        "snapshot", "restore", node.data + ".old/member/snap/db", "--skip-hash-check", "--data-dir", node.data,
+        "--name", node.name, "--initial-cluster", f"{node.name}={node.peer_url}", "--initial-advertise-peer-urls", node.peer_url,
+    ], check=True)
+    node.kind = "covey"
+    node.start("existing", flags=[IMPORT_FLAG, *(["--compatibility-version=3.5"] if kind == "etcd35" else [])])
+    until("Covey accepts writes", lambda: node.put("written", "1"))
+    node.stop()
+    node.kind = kind
+    node.start("existing")
+    assert node.ended() != 0
+    for to in (kind, "covey", kind):
+        convert_to(node, to)
+        assert node.get("restored") == node.get("written") == b"1"
+
+
+def test_a_learner_refuses_to_force_a_new_cluster(scenario):
+    learner = scenario.cluster(1, kind="covey").add(2, learner=True)
+    until("the learner knows its role", lambda: learner.status().isLearner)
+    learner.stop()
+    learner.start("existing", flags=["--force-new-cluster"])
+    assert learner.ended() != 0 and "this member is a learner" in learner.log()
 
 
 def test_crash_during_conversion(scenario):

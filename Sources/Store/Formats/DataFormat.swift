@@ -8,5 +8,10 @@ package enum DataFormat: Int, Comparable, Sendable {
 
     package static let newest = compression
 
+    /// For a store that is behind its log.
+    package static let adviceAfterEtcd =
+        "If etcd has run on this directory without an export, it has the current data: move member/covey.json and member/store "
+        + "elsewhere, and the directory is etcd's."
+
     package static func < (one: Self, other: Self) -> Bool { one.rawValue < other.rawValue }
 }

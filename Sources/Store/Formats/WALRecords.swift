@@ -84,6 +84,9 @@ package struct WALSnapshotRecord: Equatable, Sendable {
         self.term = term
         self.confState = confState
     }
+
+    /// Makes etcd refuse to replay the log from its beginning, where it expects term 0 (ADR 10). Covey ignores it.
+    package static let replayGuard = WALSnapshotRecord(index: 0, term: 1)
 }
 
 /// A random number, chosen per WAL, that is written at the start of each flush. Clients never see it, so they cannot forge a flush boundary

@@ -44,6 +44,8 @@ package final class DiskLog {
     private var encoder: WALEncoder
     /// The WAL's random marker (see `WALFlushMarker`), written at the start of each flush after the checksum record.
     private let stamp: WALFlushMarker
+    /// Whether the next flush must have a `WALSnapshotRecord.replayGuard`.
+    private var needsReplayGuard = false
     private var state: WALHardState?
     private var lastIndex: LogIndex
     /// The log's segments, oldest first, including those that queued writes have yet to create.
@@ -133,6 +135,7 @@ package final class DiskLog {
         let all = try LogSegments.list(directory)
         let names = try LogSegments.select(all, from: snapshot.index, in: directory)
         let replay = try LogSegments.replay(names, in: directory, from: snapshot)
+        let isRestored = try snapshot.index > 0 ? LogSegments.beginsWithRestore(all[0], in: directory) : false
         let path = directory + "/" + all[all.count - 1].description
         var repair: TornWriteRepair?
         if replay.end == .torn { repair = try LogSegments.repair(path, keep: replay.validEnd) }
@@ -151,6 +154,7 @@ package final class DiskLog {
         }
         let result = recovered(replay, repair)
         let log = DiskLog(directory, options, all, replay, result.identity, WALBackgroundWorker(writer, next, completion))
+        log.needsReplayGuard = isRestored
         return (log, result)
     }
 
@@ -347,7 +351,10 @@ package final class DiskLog {
         guard buffer.isEmpty else { return }
         WALEncoder.appendChecksum(encoder.checksum, to: &buffer)
         invariant(buffer.count == LogWriter.checksumRecordBytes, "a checksum record takes \(LogWriter.checksumRecordBytes) bytes")
-        defer { encoder.append(stamp, to: &buffer) }
+        defer {
+            encoder.append(stamp, to: &buffer)
+            if exchange(&needsReplayGuard, with: false) { encoder.append(WALSnapshotRecord.replayGuard, to: &buffer) }
+        }
         guard segmentIsFull, let last = segments.last else { return }
         bufferOpens = WALSegmentName(sequence: last.sequence + 1, firstIndex: lastIndex + 1)
         encoder.append(identity, to: &buffer)

@@ -69,6 +69,28 @@ enum LogSegments {
         return replay
     }
 
+    /// Whether the log still has its beginning, and that is a restore's: a snapshot before any normal entry. The restored keys are then in
+    /// no entry. Also true if the beginning is damaged.
+    static func beginsWithRestore(_ first: WALSegmentName, in directory: String) throws(LogError) -> Bool {
+        guard first.firstIndex == 0 else { return false }
+        let path = directory + "/" + first.description
+        let head = try disk { () throws(SystemError) in
+            let file = try DiskFile(opening: path, O_RDONLY)
+            return try file.read(0..<min(try file.size(), 1 << 16))
+        }
+        var reader = WALSegmentReader(head, file: path, isLast: true, continuing: nil)
+        do throws(LogDamage) {
+            while let record = try reader.next() {
+                if record.kind == .entry, try reader.entry(record).kind == 0 { return false }
+                if record.kind == .snapshot, case let snapshot = try reader.snapshot(record), snapshot.index > 0 {
+                    // Elections begin with term 2, so a later snapshot came from a leader.
+                    return snapshot.term == 1
+                }
+            }
+        } catch { return true }
+        return false
+    }
+
     /// Cuts an incomplete write off the last segment, after copying the file.
     static func repair(_ path: String, keep: Int) throws(LogError) -> TornWriteRepair {
         let copy = path + ".broken"

@@ -127,12 +127,16 @@ extension EtcdutlMain {
     /// Called by a server before it opens its data directory. Returns the reason why the server must not start, or nil. With `isWanted`,
     /// etcd's data is converted; otherwise only an interrupted conversion is completed or rolled back.
     package static func prepareDataDirectory(
-        _ directory: String, wal: String?, isWanted: Bool, objection: (WALMemberIdentity, Membership) -> String?,
+        _ directory: String, wal: String?, isWanted: Bool, quotaBytes: Int?, objection: (WALMemberIdentity, Membership) -> String?,
         report: (String, [(String, String)]) -> Void
     ) -> String? {
         let data = DataDirectory(directory, wal: wal)
         do throws(ToolError) {
-            if isWanted { _ = try InPlaceImport.run(data, objection: objection, report: report) } else { try InPlaceImport.recover(data) }
+            if isWanted {
+                _ = try InPlaceImport.run(data, quotaBytes: quotaBytes, objection: objection, report: report)
+            } else {
+                try InPlaceImport.recover(data)
+            }
             return nil
         } catch { return error.advice.isEmpty ? error.message : "\(error.message). \(error.advice)" }
     }

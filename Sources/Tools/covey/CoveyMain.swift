@@ -88,9 +88,7 @@ import Proxies
     }
 
     private static func server(_ words: [String], calledAs name: String) -> Int32 {
-        ServerCommand.run(words, calledAs: name, runProxy: ProxyCommands.run) { directory, wal, isWanted, objection, report in
-            EtcdutlMain.prepareDataDirectory(directory, wal: wal, isWanted: isWanted, objection: objection, report: report)
-        }
+        ServerCommand.run(words, calledAs: name, runProxy: ProxyCommands.run, takeOver: EtcdutlMain.prepareDataDirectory)
     }
 
     private static func version(_ words: [String]) -> Int32 {

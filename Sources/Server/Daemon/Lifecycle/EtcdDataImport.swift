@@ -6,12 +6,14 @@ import Formats
 import Linux
 import Replica
 import StateMachine
+import Systemd
 import Telemetry
 
 /// Converts a data directory if `isWanted`, and otherwise only cleans up after an interrupted conversion. Returns nil, or why the server
 /// cannot start. Before changing anything it calls `objection`, which returns a reason if the server must not run on this data.
 package typealias EtcdDataImporter = (
-    _ directory: String, _ wal: String?, _ isWanted: Bool, _ objection: (WALMemberIdentity, Membership) -> String?,
+    _ directory: String, _ wal: String?, _ isWanted: Bool, _ quotaBytes: Int?,
+    _ objection: (WALMemberIdentity, Membership) -> String?,
     _ report: (String, [(String, String)]) -> Void
 ) -> String?
 
@@ -32,10 +34,12 @@ struct EtcdDataImport {
         func ask() -> String? {
             way(
                 configuration.dataDirectory, configuration.walDirectory.isEmpty ? nil : configuration.walDirectory,
-                configuration.importsEtcdData,
+                configuration.importsEtcdData, configuration.quotaBytes.map { Int($0) },
                 { identity, members in
                     let objection = validationError(identity, members)
                     isPermanent = objection != nil
+                    // A unit's usual time limit would interrupt the import of a large store at every attempt.
+                    if objection == nil { try? SystemdNotifier().extendTimeout(by: 6 * 3600 * 1_000_000_000) }
                     return objection
                 }
             ) { message, fields in logger.log(.info, message, list: fields.map { ($0.0, .text($0.1)) }) }

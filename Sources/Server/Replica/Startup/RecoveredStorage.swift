@@ -78,7 +78,7 @@ package struct RecoveredStorage {
                 "the store is at entry \(state.appliedIndex), before the snapshot at \(snapshot.index): it was replaced or rolled back"
         }
         guard let received = try disk.receivedDatabase(at: snapshot.index) else {
-            throw BootError.refused("\(problem). Restore the member from a backup, or replace it.")
+            throw BootError.refused("\(problem). Restore the member from a backup, or replace it. \(DataFormat.adviceAfterEtcd)")
         }
         try disk.replaceStore(with: received)
         let (store, state) = try loader.load()

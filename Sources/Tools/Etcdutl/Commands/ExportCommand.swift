@@ -8,6 +8,7 @@ import LMDB
 import Linux
 import MVCC
 import Primitives
+import Protobuf
 import StateMachine
 import WAL
 
@@ -38,7 +39,7 @@ enum ExportCommand {
         guard try !GoFileErrors.entryExists(file) else { throw ToolError(.error, "\(file) exists; choose another name, or remove it") }
         let log = try source.log()
         let store = try source.store()
-        let applied = StateMachine.appliedIndex(in: store.view())
+        let applied = try source.appliedIndex(of: store, continuedBy: log)
         let limit = log.commitIndex(voters: try voters(store))
         if limit < log.lastIndex {
             console.warn(
@@ -94,7 +95,7 @@ enum ExportCommand {
         // When etcd starts, it applies the entries that the database lacks.
         try write(member.store, to: site.data.snap.path + "/db", withDigest: false)
         try member.log.copy(wal: site.data.wal, snap: site.data.snap)
-        try member.repeatSnapshotRecord(in: site.data.wal)
+        try member.recordSnapshot(in: site.data)
         try site.finish()
         member.report("exported data directory", [("data-dir", site.directory)], console)
     }
@@ -115,7 +116,7 @@ enum ExportCommand {
         let member = try ExportableMember(source)
         try site.saveOriginal()
         try write(member.store, to: EtcdDataDirectory.databasePath(path), withDigest: false)
-        try member.repeatSnapshotRecord(in: source.data.wal)
+        try member.recordSnapshot(in: source.data)
         let kept = try site.finish()
         member.report(
             "converted the data directory to etcd's format; the old data is kept", [("data-dir", path), ("kept", kept)], invocation.console)
@@ -139,28 +140,39 @@ private struct ExportableMember {
         }
         log = try source.log()
         store = try source.store()
-        applied = StateMachine.appliedIndex(in: store.view())
-        guard applied >= log.snapshotIndex else {
-            throw ToolError(
-                .error, "the store is at entry \(applied), before the snapshot at \(log.snapshotIndex)",
-                advice: "A received snapshot is not installed yet. Start the member once, stop it, and try again.")
-        }
+        applied = try source.appliedIndex(of: store, continuedBy: log)
         version = try LogReplay.membership(log, at: log.lastIndex).version ?? ClusterVersion(3, 4)
     }
 
-    /// etcd 3.7 starts from the WAL's last snapshot record, which would otherwise be a flush marker with index 0 (ADR 10).
-    func repeatSnapshotRecord(in wal: String) throws(ToolError) {
-        guard let snapshot = log.snapshot else { return }
+    /// Ends the WAL with the record of the snapshot that etcd starts from. For 3.7, the last one would otherwise be a flush marker with
+    /// index 0 (ADR 10).
+    func recordSnapshot(in data: DataDirectory) throws(ToolError) {
+        let recent = try snapshotOfLearners()
+        guard let snapshot = recent ?? log.snapshot else { return }
         let record = WALSnapshotRecord(index: snapshot.index, term: snapshot.term, confState: snapshot.confState)
         // etcd ignores a snapshot that is not committed.
         var state = log.state
         state.commit = max(state.commit, snapshot.index)
         do throws(LogError) {
-            let writer = try DiskLog.open(wal, from: record).log
+            if let recent { try data.snap.save(recent) }
+            let start = WALSnapshotRecord(index: log.snapshotIndex, term: log.snapshot?.term ?? 0)
+            let writer = try DiskLog.open(data.wal, from: start).log
             writer.append(record)
             writer.set(state)
             try writer.sync()
         } catch { throw ToolError(.error, "\(error)") }
+    }
+
+    /// A snapshot at the store's index, if learners were added since the last one. etcd would judge them again, by its own --max-learners.
+    private func snapshotOfLearners() throws(ToolError) -> SnapFile? {
+        guard log.recovered.entries.contains(where: { $0.index <= applied && LogReplay.addedLearner($0) != nil }) else { return nil }
+        var membership = Membership()
+        do { try membership.restore(store.view()) } catch { throw ToolError(.error, "\(store.path): \(error)") }
+        let confState = RaftPB.ConfState(
+            voters: membership.voters.map(\.id.rawValue), learners: membership.members.filter(\.isLearner).map(\.id.rawValue))
+        return SnapFile(
+            data: membership.snapshotDocument, index: applied, term: StateMachine.appliedTerm(in: store.view()),
+            confState: confState.encoded())
     }
 
     func report(_ message: String, _ fields: [(String, String)], _ console: UtilConsole) {

@@ -65,7 +65,7 @@ enum InspectCommand {
         let applied = facts?.consistentIndex ?? log.state.commit
         var remains = OfflineMemberState(
             log, engine: "etcd", applied: applied, revision: facts?.revision,
-            try LogReplay.membership(log, at: max(applied, log.snapshotIndex), dropsV2Keys: true))
+            try LogReplay.membership(log, at: max(applied, log.snapshotIndex), known: facts?.knownMembers ?? [], dropsV2Keys: true))
         try remains.measure(path, data)
         return remains
     }

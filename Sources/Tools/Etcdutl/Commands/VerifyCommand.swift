@@ -108,7 +108,7 @@ enum VerifyCommand {
         let directory = try EtcdDataDirectory(path, wal: wal)
         try verify(directory.log, console)
         try verifyImage(directory.database, console)
-        let membership = try LogReplay.membership(directory.log, at: directory.consistentIndex)
+        let membership = try directory.membership(at: directory.consistentIndex)
         console.line(
             "\(path): the database is at entry \(directory.consistentIndex) with \(membership.members.count) members")
     }

@@ -55,6 +55,16 @@ struct CoveyDataDirectory {
 
     func store() throws(ToolError) -> LMDBStore { try CoveyDataDirectory.open(data.store) }
 
+    /// The store's last entry. Throws if the log does not continue from there.
+    func appliedIndex(of store: LMDBStore, continuedBy log: ReadOnlyWAL) throws(ToolError) -> LogIndex {
+        let applied = StateMachine.appliedIndex(in: store.view())
+        guard applied < log.snapshotIndex else { return applied }
+        throw ToolError(
+            .error, "the store is at entry \(applied), before the snapshot at \(log.snapshotIndex)",
+            advice: DataFormat.adviceAfterEtcd
+                + " Otherwise a received snapshot is not installed yet: start the member once, stop it, and try again.")
+    }
+
     static func open(_ path: String) throws(ToolError) -> LMDBStore {
         do throws(StoreError) { return try LMDBStore.open(path) } catch {
             guard case .missing(let file) = error else { throw ToolError(.error, "\(error)") }

@@ -5,9 +5,11 @@ import CLI
 import Compatibility
 import EtcdToolSupport
 import Formats
+import JSON
 import Linux
 import MVCC
 import Primitives
+import Protobuf
 import StateMachine
 import WAL
 
@@ -35,6 +37,41 @@ struct EtcdDataDirectory {
         self.database = database
         self.facts = facts
         try checkConsistency()
+    }
+
+    func membership(at index: LogIndex, dropsV2Keys: Bool = false) throws(ToolError) -> Membership {
+        try LogReplay.membership(log, at: index, known: facts.knownMembers, dropsV2Keys: dropsV2Keys)
+    }
+
+    /// Refuses a member list whose voters are not those that etcd's Raft counted, because Covey's Raft takes its voters from the list.
+    func checkVoters(of membership: Membership) throws(ToolError) {
+        let listed = membership.voters.map(\.id)
+        // The database's record is used only for the members that changed after the snapshot, because a restore leaves an old one there.
+        var changed = Set(try self.membership(at: log.snapshotIndex).voters.map(\.id)).symmetricDifference(listed)
+        for entry in log.recovered.entries where entry.index <= consistentIndex {
+            if case .add(let member) = LogReplay.change(entry) { changed.insert(member.id) }
+        }
+        var earlier: [MemberID] = []
+        var recent = listed
+        do {
+            if let snapshot = log.snapshot { earlier = try RaftPB.ConfState(decoding: snapshot.confState).voters.map { MemberID($0) } }
+            if let text = facts.confState, let version = membership.version, version >= ClusterVersion(3, 5) {
+                recent = try JSONValue(parsing: text)["voters"]?.array?.compactMap(\.uint64).map { MemberID($0) } ?? []
+            }
+        } catch { throw ToolError(.error, "cannot read the Raft configuration in \(path): \(error)") }
+        let counted = (earlier.filter { !changed.contains($0) } + recent.filter(changed.contains)).sorted()
+        guard counted != listed else { return }
+        throw ToolError(
+            .error, "the member list in \(path) has the voters \(listed), but etcd's Raft counts the votes of \(counted)",
+            advice: "Start etcd again. If it lists a member that is in only one of these lists, remove that member and add it again.")
+    }
+
+    /// Nil if the directory has no database, or only an empty file. Throws if etcd is using it.
+    static func lockedIfPresent(_ directory: String) throws(ToolError) -> BoltFile? {
+        let path = databasePath(directory)
+        guard try GoFileErrors.entryExists(path) else { return nil }
+        let size = try DataDirectoryBuilder.onDisk { () throws(SystemError) in try FileSystem.size(path) }
+        return size == 0 ? nil : try locked(path, in: directory)
     }
 
     private static func locked(_ path: String, in directory: String) throws(ToolError) -> BoltFile {
@@ -79,6 +116,10 @@ struct EtcdDataDirectory {
                 guard let bucket = try image.bucket(table.bucketName) else {
                     throw BoltDamage("it has no bucket \(table.bucketName)")
                 }
+                try image.forEach(bucket) { key, value in facts.collect(table, key, value) }
+            }
+            for table in [StoreTable.members, .membersRemoved] {
+                guard let bucket = try image.bucket(table.bucketName) else { continue }
                 try image.forEach(bucket) { key, value in facts.collect(table, key, value) }
             }
         } catch { throw ToolError(.error, "\(file.path): \(error)") }

@@ -18,11 +18,14 @@ struct EtcdImport {
     private let membership: Membership
 
     /// Reads and checks the whole directory. The database stays locked as long as this value exists.
-    /// A recovery drops the keys of the v2 API, as a snapshot does, because they cannot be deleted without a quorum.
+    /// A recovery drops the keys of the v2 API, as a snapshot does, because they cannot be deleted without a quorum. It also replaces
+    /// the members.
     init(_ path: String, wal: String?, dropsV2Keys: Bool = false) throws(ToolError) {
         source = try EtcdDataDirectory(path, wal: wal)
-        membership = try LogReplay.membership(source.log, at: source.consistentIndex, dropsV2Keys: dropsV2Keys)
-        if !dropsV2Keys { try EtcdImport.checkKeys(source.log) }
+        membership = try source.membership(at: source.consistentIndex, dropsV2Keys: dropsV2Keys)
+        guard !dropsV2Keys else { return }
+        try EtcdImport.checkKeys(source.log)
+        try source.checkVoters(of: membership)
     }
 
     /// Refuses a log with v2 keys, which Covey does not store and would silently lose. The snapshot was checked when it was read.
@@ -41,12 +44,14 @@ struct EtcdImport {
     var commitIndex: LogIndex { source.log.commitIndex(voters: membership.voters.map(\.id)) }
 
     /// The cluster membership as of the last committed entry.
-    func latestMembership() throws(ToolError) -> Membership { try LogReplay.membership(source.log, at: commitIndex) }
+    func latestMembership() throws(ToolError) -> Membership { try source.membership(at: commitIndex) }
 
     /// Builds a complete store and syncs it, replacing whatever is at `path`. Returns how many entries came from the log.
     func makeStore(_ path: String, format: DataFormat) throws(ToolError) -> Int {
         try fillStore(path, format: format)
-        return try LogReplay.apply(source.log, upTo: commitIndex, to: path)
+        // Only the server knows its --max-learners, so it applies the entries from the next new learner on.
+        let learner = source.log.recovered.entries.first { $0.index > source.consistentIndex && LogReplay.addedLearner($0) != nil }
+        return try LogReplay.apply(source.log, upTo: min(commitIndex, learner.map { $0.index - 1 } ?? .max), to: path)
     }
 
     /// Copies the database, taking the membership from the log.

@@ -6,6 +6,8 @@
 //
 // The marker file covey.json is changed last, when everything else is durable. After a crash at any point, either etcd or Covey can start
 // from the directory, and `recover` completes or rolls back the interrupted conversion.
+//
+// A rollback deletes no database that somebody else may have written: an import does not begin beside a store, and etcd's database stays.
 
 import EtcdToolSupport
 import Formats
@@ -25,6 +27,8 @@ final class InPlaceConversion {
     private let data: DataDirectory
     private let direction: Direction
     private let lock: DirectoryLock
+    /// The locked database of an etcd that was started without an export.
+    private var strayDatabase: BoltFile?
     /// Whether the new files may still be deleted, because nothing depends on them yet.
     private var canRollBack = true
 
@@ -33,7 +37,19 @@ final class InPlaceConversion {
         self.data = data
         self.direction = way
         self.lock = lock
+        // Until the checks have passed, there is nothing to roll back.
+        canRollBack = false
         try InPlaceConversion.recover(data)
+        switch way {
+        case .toEtcd: strayDatabase = try EtcdDataDirectory.lockedIfPresent(data.root)
+        case .fromEtcd:
+            guard try !GoFileErrors.entryExists(data.store) else {
+                throw ToolError(
+                    .error, "\(data.member) has both etcd's database and Covey's store, but no covey.json; nothing was changed",
+                    advice: "If Covey has the current data, put covey.json back. If etcd has, move \(data.store) out of the directory.")
+            }
+        }
+        canRollBack = true
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             try FileSystem.makeDirectory(InPlaceConversion.part(data, way))
             try FileSystem.syncDirectory(data.root)
@@ -123,9 +139,7 @@ final class InPlaceConversion {
             switch way {
             case .fromEtcd: try FileSystem.remove(EtcdDataDirectory.databasePath(data.root))
             case .toEtcd:
-                for name in try FileSystem.names(in: data.member) where !etcdsNames.contains(name) {
-                    try FileSystem.removeTree(data.member + "/" + name)
-                }
+                try removeCoveysFiles(data)
                 for name in try FileSystem.names(in: data.wal) where name.hasSuffix(".tmp") { try FileSystem.remove(data.wal + "/" + name) }
             }
             try FileSystem.rename(part(data, way), to: kept, .snapshotSwap)
@@ -138,11 +152,8 @@ final class InPlaceConversion {
         try DataDirectoryBuilder.onDisk { () throws(SystemError) in
             switch way {
             case .fromEtcd:
-                for name in try FileSystem.names(in: data.member) where !etcdsNames.contains(name) {
-                    try FileSystem.removeTree(data.member + "/" + name)
-                }
+                try removeCoveysFiles(data)
             case .toEtcd:
-                try FileSystem.remove(EtcdDataDirectory.databasePath(data.root))
                 try FileSystem.remove(EtcdDataDirectory.databasePath(data.root) + ".part")
             }
             try FileSystem.removeTree(part(data, way))
@@ -150,9 +161,15 @@ final class InPlaceConversion {
         }
     }
 
-    /// The entries of `member` that must be kept for etcd: its own directories, and the lock file that the caller holds. All others are
-    /// Covey's.
-    private static let etcdsNames: Set<String> = ["snap", "wal", "lock"]
+    /// Removes from `member` what Covey itself creates there, except the lock that the caller holds. Anything else is somebody's to keep.
+    private static func removeCoveysFiles(_ data: DataDirectory) throws(SystemError) {
+        let files = [data.formatFile, data.peerWatermarksFile, data.fencingFile, data.damageFile, data.startupMarkerFile]
+        let stores = [data.store, data.receivedStore, data.store + ".old", data.store + ".new"]
+        for path in try FileSystem.names(in: data.member).map({ data.member + "/" + $0 }) {
+            let isFile = files.contains { path == $0 || path.hasPrefix($0 + ".") && path.hasSuffix(".tmp") }
+            if isFile || stores.contains(path) || path.hasPrefix(data.store + ".incoming-") { try FileSystem.removeTree(path) }
+        }
+    }
 
     private static func part(_ data: DataDirectory, _ way: Direction) -> String { data.root + "/" + way.keptName + ".part" }
 

@@ -4,7 +4,9 @@
 import Advice
 import EtcdToolSupport
 import Formats
+import LMDB
 import Linux
+import MVCC
 import Primitives
 import StateMachine
 import WAL
@@ -14,7 +16,7 @@ enum InPlaceImport {
 
     /// Converts the directory if it is etcd's. `objection` is called before anything is changed, and may veto that by returning a reason.
     static func run(
-        _ data: DataDirectory, format: DataFormat = .newest, objection: (WALMemberIdentity, Membership) -> String?,
+        _ data: DataDirectory, format: DataFormat = .newest, quotaBytes: Int? = nil, objection: (WALMemberIdentity, Membership) -> String?,
         report: (String, [(String, String)]) -> Void
     ) throws(ToolError) -> Outcome {
         let isOurs = try GoFileErrors.entryExists(data.formatFile)
@@ -38,6 +40,7 @@ enum InPlaceImport {
             [("data-dir", data.root)] + identity + [("database-bytes", "\(old.source.database.fileBytes)")])
         try site.saveOriginal()
         let applied = try old.makeStore(data.store, format: format)
+        if let quotaBytes { try checkQuota(data, quotaBytes) }
         let kept = try site.finish(as: format)
         keepLocked(old.source.database)
         report(
@@ -74,6 +77,16 @@ enum InPlaceImport {
             .error, "\(data.root) has \(free >> 20) MiB free, but importing etcd's data may need \(needed >> 20) MiB",
             advice: "Free some space, or build the new directory on another disk: "
                 + "\(Remedy.offline(.importIntoNewDirectory, directory: data.root))")
+    }
+
+    /// The same data can count up to twice as much as in etcd, and one member's NOSPACE alarm stops the writes of all.
+    private static func checkQuota(_ data: DataDirectory, _ quotaBytes: Int) throws(ToolError) {
+        let used: Int
+        do throws(StoreError) { used = try LMDBStore.open(data.store).usedBytes } catch { throw ToolError(.error, "\(error)") }
+        guard used > quotaBytes / 10 * 9 else { return }
+        throw ToolError(
+            .error, "the data would take \(used >> 20) MiB of the quota of \(quotaBytes >> 20) MiB; nothing was changed",
+            advice: "Raise --quota-backend-bytes to \(2 * used) or more.")
     }
 
     /// Holds the database lock until this process exits. An etcd that was started in the meantime is blocked on that lock, and must stay

@@ -34,8 +34,13 @@ enum LogReplay {
     }
 
     /// Computes the cluster membership as of `index`, by replaying the membership entries after the WAL's snapshot.
-    static func membership(_ log: ReadOnlyWAL, at index: LogIndex, dropsV2Keys: Bool = false) throws(ToolError) -> Membership {
-        let state = try machine(InMemoryStore(), log.identity)
+    ///
+    /// The log has refused changes too, and whether a second learner was refused depended on --max-learners, which is not stored. Such a
+    /// learner counts if it is among `known`, the members that the database has or had, or if the log promotes it.
+    static func membership(
+        _ log: ReadOnlyWAL, at index: LogIndex, known: Set<MemberID> = [], dropsV2Keys: Bool = false
+    ) throws(ToolError) -> Membership {
+        let state = try machine(InMemoryStore(), log.identity, learnersMax: .max)
         if let snapshot = log.snapshot {
             do throws(SnapshotMembershipError) {
                 var document = snapshot.data ?? []
@@ -43,15 +48,33 @@ enum LogReplay {
                 try state.adopt(snapshotDocument: document, index: snapshot.index, term: snapshot.term)
             } catch { throw ToolError(.error, "\(log.snap.path)/\(snapshot.name): \(error)") }
         }
-        for entry in log.recovered.entries where entry.index <= index && concernsMembers(entry) { try apply(entry, state) }
+        var admitted = known.union([log.identity.member])
+        for case .promote(let id)? in log.recovered.entries.map(change) { admitted.insert(id) }
+        for entry in log.recovered.entries where entry.index <= index && concernsMembers(entry) {
+            if let id = addedLearner(entry), !admitted.contains(id), state.membership.members.contains(where: \.isLearner) { continue }
+            try apply(entry, state)
+        }
         return state.membership
     }
 
-    static func machine(_ store: any OrderedStore, _ identity: WALMemberIdentity) throws(ToolError) -> StateMachine {
-        let settings = StateMachine.Settings(member: identity.member, cluster: identity.cluster)
+    static func machine(
+        _ store: any OrderedStore, _ identity: WALMemberIdentity, learnersMax: Int = Membership.learnersMaxDefault
+    ) throws(ToolError) -> StateMachine {
+        var settings = StateMachine.Settings(member: identity.member, cluster: identity.cluster)
+        settings.learnersMax = learnersMax
         do throws(StoreLoadError) {
             return try StateMachine(store, settings: settings, hasher: Bcrypt())
         } catch { throw ToolError(.error, "\(error)") }
+    }
+
+    static func addedLearner(_ entry: WALEntry) -> MemberID? {
+        if case .add(let member) = change(entry), member.isLearner { member.id } else { nil }
+    }
+
+    static func change(_ entry: WALEntry) -> Membership.Change? {
+        // An entry that cannot be decoded stops the replay when it is applied.
+        guard entry.kind == 1, let change = try? RaftPB.ConfChange(decoding: entry.data ?? []) else { return nil }
+        return Membership.Change(kind: change.type.rawValue, node: MemberID(change.nodeId), context: change.context ?? [])
     }
 
     /// Whether an entry may change the members, their attributes or the cluster version, as a ConfChange, a v3 request or a v2 request.
