@@ -144,6 +144,27 @@ def test_data_that_etcdutl_has_restored_with_a_revision_bump_has_the_same_hash(s
         c.same(5)
 
 
+@pytest.mark.parametrize("source", ["covey", "etcd351"])
+def test_members_that_different_tools_have_restored_have_the_same_hash(scenario, env, source):
+    tools, snapshot = env.etcd35, scenario.directory + "/snapshot.db"
+    old = scenario.cluster(1, kind=source)[1]
+    for key in (b"kept", b"deleted"):
+        old.put(key, b"1")
+    # etcd 3.5.1 is then left without a record of its newest revision.
+    old.call("KV/Compact", revision=old.call("KV/DeleteRange", key=b"deleted").header.revision, physical=True)
+    subprocess.run([tools + "/etcdctl", "--endpoints", old.client_url, "snapshot", "save", snapshot], check=True)
+    os.symlink(env.covey, scenario.directory + "/etcdutl")
+    c = scenario.unstarted(kind=["covey", "etcd35"])
+    for node in c:
+        subprocess.run(
+            [(scenario.directory if node.kind == "covey" else tools) + "/etcdutl", "snapshot", "restore", snapshot, "--data-dir", node.data,
+             "--name", node.name, "--initial-cluster", ",".join(f"{one.name}={one.peer_url}" for one in c),
+             "--initial-advertise-peer-urls", node.peer_url, "--bump-revision=1000", "--mark-compacted"], check=True)
+        node.start("new", list(c))
+    until("the members serve", lambda: c[1].put(b"later", b"2"))
+    c.same(5)
+
+
 def fill(node, count=300):
     for number in range(count):
         node.put("k/%d" % (number % 100), "%d" % number * 50)

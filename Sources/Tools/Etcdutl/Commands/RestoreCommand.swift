@@ -74,7 +74,7 @@ enum RestoreCommand {
             ("snap-dir", site.directory + "/member/snap"),
         ]
         invocation.console.info("restoring snapshot", fields)
-        let founding = NewClusterRecords(founders: founders, bump: bump, dropsLeases: dropsLeases)
+        let founding = NewClusterRecords(founders: founders, bump: bump, dropsLeases: dropsLeases, format: site.format)
         // Restoring from a data directory is Covey's extension. Under the name etcdutl, only files are accepted.
         if !invocation.console.isEtcdutl, try GoFileErrors.isDirectory(path) {
             try RestoreFromDataDirectory.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
@@ -148,7 +148,9 @@ enum RestoreCommand {
                             "lowered the cluster version to this server's",
                             [("from", facts.clusterVersion ?? ""), ("to", "\(version)")])
                     }
-                    guard let records = founding.records(after: facts.revision, deleting: leased) else {
+                    // Upstream's tool counts from the newest record, and members that either tool has restored must agree.
+                    let isAsUpstream = console.isEtcdutl && !founding.dropsLeases && founding.bump > facts.revision - facts.newestRecord
+                    guard let records = founding.records(after: isAsUpstream ? facts.newestRecord : facts.revision, deleting: leased) else {
                         tooFar = true
                         return
                     }

@@ -2,6 +2,7 @@
 // optionally a revision above any that clients have seen. They apply to snapshots and to a surviving member's data alike.
 
 import EtcdToolSupport
+import Formats
 import MVCC
 import Primitives
 import Protobuf
@@ -15,6 +16,7 @@ struct NewClusterRecords {
     let bump: UInt64
     /// Leases and their keys are deleted, in a revision that the bump skips.
     let dropsLeases: Bool
+    let format: DataFormat
 
     /// The last index of the new log, which has one entry for each founding member.
     var index: LogIndex { LogIndex(founders.members.count) }
@@ -40,10 +42,11 @@ struct NewClusterRecords {
             let deletion = RevisionKey.encode(Revision(main: revision + 1, sub: .init(number)), isTombstone: true)
             records.append((.key, deletion, KeyValue(key: key).encoded(), true))
         }
-        // etcdutl marks the new revision with a put without a key, which etcd hashes and Covey does not. Neither hashes a tombstone.
+        // Members that etcdutl has restored must get the same hash, and it marks the new revision with a put without a key. Covey 0.1.0,
+        // which can return to the older formats, does not hash that put. Nobody hashes a tombstone.
         let bumped = Revision(main: main, sub: 0)
         return records + [
-            (.key, RevisionKey.encode(bumped, isTombstone: true), [], true),
+            (.key, RevisionKey.encode(bumped, isTombstone: format < .compression), [], true),
             (.meta, Bytes("scheduledCompactRev".utf8), RevisionKey.encode(bumped), false),
         ]
     }
