@@ -145,6 +145,8 @@ final class Peer {
         } else {
             return
         }
+        // The next process at that address may be etcd.
+        if streamCount == 0 { acceptsCompressedSnapshots = false }
         // Messages in transit are lost.
         transport.reportUnreachable(id)
     }

@@ -23,7 +23,7 @@ extension PeerTransport {
         case "/raft":
             guard allow("POST", request, call), check(request, call, clusterHeader) else { return nil }
             return bufferBody(call, max: PeerTransport.messageBytesMax) { [self] in posted($0, call) }
-        case "/raft/snapshot":
+        case "/raft/snapshot", "/covey/snapshot":
             guard allow("POST", request, call), check(request, call, clusterHeader) else { return nil }
             return openSnapshot(request, call)
         case "/raft/probing":

@@ -54,7 +54,8 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         if let trees = database?.trees { fields.append(PeerHeaders.Name.trees, BoltBucketPageRange.text(trees)) }
         fields.append(PeerHeaders.Name.imageBytes, "\(remainingBytes)")
         if isCompressed { fields.append(PeerHeaders.Name.snapshotEncoding, PeerHeaders.snapshotEncoding) }
-        var request = HTTP1ClientRequest("POST", "/raft/snapshot", fields: fields, body: .source(self))
+        // etcd would install a compressed image as it is, so that goes to a path which only Covey has.
+        var request = HTTP1ClientRequest("POST", isCompressed ? "/covey/snapshot" : "/raft/snapshot", fields: fields, body: .source(self))
         request.usesPool = false
         request.inactivityTimeout = SnapshotSender.responseTimeout
         peer.counters?.snapshotSends.underWay.add(1)
