@@ -170,7 +170,8 @@ let package = Package(
         // Cluster
         module("AgentProtocol", "Sources/Cluster/AgentProtocol", ["Primitives", "Protobuf"], exclude: ["agent.proto"]),
         module(
-            "Inventory", "Sources/Cluster/Inventory", ["Advice", "BackupModel", "CLI", "Digest", "Formats", "JSON", "Primitives", "YAML"]),
+            "Inventory", "Sources/Cluster/Inventory",
+            ["Advice", "BackupModel", "CLI", "Compatibility", "Digest", "Formats", "JSON", "Primitives", "YAML"]),
         module("RecoveryModel", "Sources/Cluster/Recovery/Model", ["JSON", "Primitives"]),
         module("BackupModel", "Sources/Cluster/Backup/Model", ["JSON", "Primitives", "Protobuf"]),
         module(

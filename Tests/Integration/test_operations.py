@@ -425,12 +425,12 @@ def test_a_restriction_that_etcd_would_ignore_is_refused(env, directory, kind):
     assert "peer-transport-security: {allowed-cn: [NAME" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
     overrides.write_text("peer-transport-security: {allowed-cn: n1}\n")
     assert "etcd needs a list" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
-    overrides.write_text("peer-transport-security: {allowed-cn: [n1]}\n")
+    overrides.write_text("peer-cert-allowed-cn: [n1]\n")
     if kind == "etcd34":
         assert "Upgrade to etcd 3.5.15" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
     else:
         cluster.operator.covey("apply", "--yes", "--soak", "0s")
-        assert "allowed-cn" in (cluster.n1.configuration / "server.yaml").read_text()
+        assert "\n  allowed-cn: [n1]" in (cluster.n1.configuration / "server.yaml").read_text()
 
 
 @pytest.mark.qualify("etcd36")
@@ -593,10 +593,10 @@ def test_no_member_is_stopped_for_a_server_that_would_refuse_its_overrides(env, 
     operator, servers = cluster.operator, cluster.server_pids()
     overrides = cluster.n2.root / "etc/covey/main/server.d/own.yaml"
     overrides.parent.mkdir(exist_ok=True)
-    for setting in ("proxy: readonly", "discovery-srv: example.org"):
+    for setting in ("proxy: readonly", "discovery-srv: example.org", "grpc-keepalive-min-time: 1s"):
         overrides.write_text(setting + "\n")
         assert setting.split(":")[0] in operator.covey("migrate", "--to", "covey", "--yes", code=3)
-    assert "discovery-srv" in operator.covey("member", "rebuild", "n2", "--yes", code=3)
+    assert "grpc-keepalive-min-time" in operator.covey("member", "rebuild", "n2", "--yes", code=3)
     assert cluster.server_pids() == servers
 
 

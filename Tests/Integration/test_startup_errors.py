@@ -3,6 +3,7 @@ message and error), or the first line of output if the flags are invalid."""
 
 import json
 import os
+import re
 import socket
 import subprocess
 import tempfile
@@ -145,3 +146,37 @@ def test_startup_error_matches_etcd(env, etcd35, case):
         peer, client = free_ports(2)
         args = [arg.replace("PEER", str(peer)).replace("CLIENT", str(client)) for arg in args]
         assert startup_error(env.commands["covey"], args, variables) == startup_error([etcd35 + "/etcd"], args, variables)
+
+
+@pytest.mark.parametrize("etcd", [
+    pytest.param("etcd35", marks=pytest.mark.qualify("compatibility")), pytest.param("etcd36", marks=pytest.mark.qualify("etcd37")),
+    pytest.param("etcd37", marks=pytest.mark.qualify("etcd37"))])
+def test_every_setting_that_etcd_accepts_is_accepted(env, tmp_path, etcd):
+    """Gives each flag the values that templates leave behind. A server that has accepted its settings fails at a port that is taken."""
+    env.require(etcd)
+    usage = subprocess.run([*env.commands[etcd], "--help"], capture_output=True, text=True)
+    flags = dict(re.findall(r"^ +--(?!version|config-file)([a-z][-a-z0-9]+)(.*)", usage.stdout + usage.stderr, re.M))
+    assert len(flags) > 80
+
+    def is_accepted(kind, arguments):
+        done = subprocess.run([*env.commands[kind], *arguments], capture_output=True, text=True, cwd=tmp_path, timeout=60)
+        return "address already in use" in done.stderr + done.stdout
+
+    refused = []
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        url = "http://127.0.0.1:%d" % taken.getsockname()[1]
+        usual = dict.fromkeys(["listen-peer-urls", "listen-client-urls", "advertise-client-urls"], url)
+        usual["initial-cluster"] = "default=http://localhost:2380"
+        for flag, default in flags.items():
+            others = {name: value for name, value in usual.items() if name != flag}
+            zero = ["0"] if re.match(r" '?\d", default) else ["false"] if re.match(r" '?(true|false)", default) else []
+            empty = ['""', "null"] + (["[]"] if flag in ("log-outputs", "cipher-suites") else [])
+            cases = {"--%s=%s" % (flag, value): None for value in ["", *zero]}
+            cases.update({"%s: %s" % (flag, value): "file" for value in empty + zero})
+            for case, form in cases.items():
+                (tmp_path / "file").write_text("".join("%s: %s\n" % pair for pair in others.items()) + case + "\n")
+                arguments = ["--config-file=file"] if form else [*("--%s=%s" % pair for pair in others.items()), case]
+                if not is_accepted("covey", arguments) and is_accepted(etcd, arguments):
+                    refused.append(case)
+        assert is_accepted(etcd, ["--%s=%s" % pair for pair in usual.items()])
+    assert not refused

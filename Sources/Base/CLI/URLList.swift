@@ -60,7 +60,7 @@ package enum URLList {
         return url
     }
 
-    private static func trim(_ text: String) -> String {
+    package static func trim(_ text: String) -> String {
         let spaces: Set<Character> = [" ", "\t", "\n", "\r"]
         var rest = text[...]
         while let first = rest.first, spaces.contains(first) { rest = rest.dropFirst() }

@@ -100,6 +100,17 @@ package enum Socket {
         return unsafe address.family != AF_INET || address.withSockaddr { unsafe covey_connect(descriptor, $0, $1) } == 0
     }
 
+    /// The address from which the default route starts, preferring IPv4; nil without such a route. Nothing is sent.
+    package static func defaultHost() -> String? {
+        // These addresses are reserved for documentation, so they have no routes of their own.
+        ["203.0.113.1", "2001:db8::1"].lazy.compactMap { SocketAddress.literal(host: $0, port: "9") }.compactMap { address in
+            let descriptor = socket(address.family, Int32(SOCK_DGRAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
+            guard descriptor >= 0 else { return nil }
+            defer { close(descriptor) }
+            return unsafe address.withSockaddr { unsafe covey_connect(descriptor, $0, $1) } == 0 ? local(descriptor)?.host : nil
+        }.first
+    }
+
     /// False if the kernel was started without it.
     static let hasIPv6: Bool = {
         let descriptor = socket(AF_INET6, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)

@@ -47,7 +47,10 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
     package static func listening(host: String, port: String) throws(SystemError) -> [SocketAddress] {
         let isWildcard = ["", "0.0.0.0", "::"].contains(host)
         let found = try resolve(host: !isWildcard ? host : Socket.hasIPv6 ? "::" : "0.0.0.0", port: port, passive: true)
-        return found.enumerated().filter { !found[..<$0.offset].contains($0.element) }.map(\.element)
+        // `localhost` resolves to ::1 also where IPv6 is switched off.
+        let own = found.filter { $0.family == AF_INET || Socket.isLocalAddress($0.host) }
+        let usable = own.isEmpty ? found : own
+        return usable.enumerated().filter { !usable[..<$0.offset].contains($0.element) }.map(\.element)
     }
 
     /// Parses a literal IP address; nil for a host name. Never blocks.

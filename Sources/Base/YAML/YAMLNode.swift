@@ -70,6 +70,50 @@ package struct YAMLNode: Sendable {
         return entries.first { if case .scalar(key, _) = $0.key.content { true } else { false } }?.value
     }
 
+    /// The tree as etcd reads its configuration file: `<<` merges other mappings, keys match in any case, and the last value counts.
+    /// Whole numbers become decimal digits.
+    package var asEtcdReadsIt: YAMLNode {
+        if case .scalar(let text, plain: true) = content, let number = YAMLNode.wholeNumber(text) {
+            return YAMLNode(.scalar(String(number), plain: true), line: line, column: column)
+        }
+        guard case .mapping(let entries) = content else { return self }
+        var all: [(key: YAMLNode, value: YAMLNode)] = []
+        var places: [String: Int] = [:]
+        for (key, value) in entries.flatMap(YAMLNode.merged) {
+            guard case .scalar(let name, let plain) = key.content else { continue }
+            let entry = (YAMLNode(.scalar(name.lowercased(), plain: plain), line: key.line, column: key.column), value.asEtcdReadsIt)
+            if let place = places[name.lowercased()] {
+                all[place] = entry
+            } else {
+                places[name.lowercased()] = all.count
+                all.append(entry)
+            }
+        }
+        var result = self
+        result.content = .mapping(all)
+        return result
+    }
+
+    /// Reads 8_000, 0x1f, 017, and 8e+09, which is how Helm writes large integers.
+    private static func wholeNumber(_ text: String) -> Int64? {
+        let digits = text.filter { $0 != "_" }
+        guard text.first != "_", isNumber(digits) || digits.hasPrefix("0b") else { return nil }
+        for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)] where digits.hasPrefix(prefix) {
+            if let number = Int64(digits.dropFirst(prefix.count), radix: radix) { return number }
+        }
+        return Int64(digits) ?? Double(digits).flatMap(Int64.init(exactly:))
+    }
+
+    /// The entries that a merge key stands for, those that take precedence last. Any other entry stands for itself.
+    private static func merged(_ entry: (key: YAMLNode, value: YAMLNode)) -> [(key: YAMLNode, value: YAMLNode)] {
+        guard case .scalar("<<", plain: true) = entry.key.content else { return [entry] }
+        switch entry.value.content {
+        case .mapping(let entries): return entries.flatMap(merged)
+        case .sequence(let items): return items.reversed().flatMap { merged((entry.key, $0)) }
+        case .scalar: return [entry]
+        }
+    }
+
     /// Follows YAML 1.1 like etcd's parser, so `y`, `yes` and `on` are booleans.
     private static func resolve(_ text: String) -> Scalar {
         switch text {

@@ -35,7 +35,10 @@ package enum ServerCommand {
             for notice in notices { logger.log(notice.level, notice.message, list: notice.fields) }
             return 1
         case .proxyCommand(let name, let words): return runProxy([name] + words, program)
-        case .start(let configuration, _, let notices):
+        case .start(var configuration, let values, var notices):
+            if let host = Socket.defaultHost(), configuration.adoptDefaultHost(host, values) {
+                notices.append(.init(level: .info, message: "detected default host for advertise", fields: [("host", .text(host))]))
+            }
             return start(configuration, notices, takeOver)
         }
     }

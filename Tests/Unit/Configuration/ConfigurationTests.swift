@@ -401,6 +401,45 @@ private func notices(_ outcome: ServerCommandLine.ParseResult) -> [ServerCommand
             })
     }
 
+    @Test func `a file may merge mappings, and write keys and numbers as etcd allows`() throws {
+        let file = """
+            x-base: &base {Trusted-CA-File: ca.pem, cert-file: base.pem}
+            x-other: &other {trusted-ca-file: other.pem, client-cert-auth: true}
+            client-transport-security: {<<: [*base, *other], cert-file: c.pem, key-file: c.key}
+            Name: upper
+            quota-backend-bytes: 8e+09
+            """
+        let it = try #require(configuration(["--config-file=x"], file: file))
+        #expect(it.clientTLS.trustedCAFile == "ca.pem" && it.clientTLS.requiresClientCertificate && it.clientTLS.certFile == "c.pem")
+        #expect(it.name == "upper")
+    }
+
+    @Test(arguments: ["8_000_000", "8e6", "0x7a_1200", "036411000", "8000000.0"])
+    func `a file may write a number in any way`(number: String) {
+        #expect(configuration(["--config-file=x"], file: "quota-backend-bytes: \(number)")?.quotaBackendBytes == 8_000_000)
+    }
+
+    @Test func `a file may name Go's fields`() throws {
+        let file = "ClientTLSInfo: {CRLFile: c.crl}\nPeerTLSInfo: {CRLFile: p.crl, AllowedCN: member}\n"
+        let it = try #require(configuration(["--config-file=x"], file: file))
+        #expect(it.clientTLS.crlFile == "c.crl" && it.peerTLS.crlFile == "p.crl" && it.peerTLS.allowedCommonNames == ["member"])
+    }
+
+    @Test func `a flag that belongs in a section means nothing at the top level`() throws {
+        let file = "client-cert-auth: true\npeer-skip-client-san-verification: true\nversion: 3.5\n"
+        let it = try #require(configuration(["--config-file=x"], file: file))
+        #expect(!it.clientTLS.requiresClientCertificate && !it.peerTLS.skipsClientSANVerification)
+        #expect(
+            ServerCommand.refusal(ofFile: Array(file.utf8))
+                == "there is no setting client-cert-auth (line 1; its place is client-transport-security.client-cert-auth)")
+    }
+
+    @Test func `an import can be requested beside a file`() {
+        #expect(configuration(["--config-file=x"], file: "name: a")?.importsEtcdData == false)
+        #expect(configuration(["--config-file=x", "--import-etcd-data"], file: "name: a")?.importsEtcdData == true)
+        #expect(configuration(["--config-file=x"], ["ETCD_IMPORT_ETCD_DATA=true"], file: "name: a")?.importsEtcdData == true)
+    }
+
     @Test func `a file of aliases cannot blow up`() {
         var file = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n"
         for i in 1..<9 {

@@ -110,6 +110,8 @@ import Testing
         for (wrong, expected) in [
             ("name: other\n", "10-site.yaml:1: name affects the member's identity"), ("a: b: c\n", "10-site.yaml:1: "),
             ("client-transport-security:\n  client-crl-file: /a\n", "would replace Covey's own revocation list"),
+            ("Name: other\n", "name affects the member's identity"), ("<<:\n  name: other\n", "name affects the member's identity"),
+            ("ClientTLSInfo:\n  CRLFile: /a\n", "would replace Covey's own"), ("client-cert-auth: false\n", "come from the inventory"),
             ("- x\n", "settings are written as NAME: VALUE"),
         ] {
             try write(wrong, to: place)

@@ -1,6 +1,8 @@
 // A local override: a server setting for one host that is not in the inventory. Users put these in /etc/covey/NAME/server.d/*.yaml, in the
 // format of the server's configuration file. Covey never overwrites them.
 
+import Compatibility
+
 package struct LocalOverride: Sendable, Equatable {
     /// The name of the file with the setting.
     package var file: String
@@ -10,18 +12,17 @@ package struct LocalOverride: Sendable, Equatable {
     /// The setting's value as YAML, for the rendered configuration file.
     package var yaml: String
 
+    package var flag: String { ConfigurationKeys.flag(at: section.isEmpty ? key : "\(section).\(key)") ?? key }
+
+    /// Flags that decide who has access. A member must not lose one unnoticed, or lack one that the others have.
+    package static let accessFlags = [
+        "auth-token", "cipher-suites", "client-cert-allowed-cn", "client-cert-allowed-hostname", "cors", "host-whitelist",
+        "peer-cert-allowed-cn", "peer-cert-allowed-hostname", "tls-min-version",
+    ]
+
     package struct Refusal: Error, Equatable, CustomStringConvertible {
         package var description: String
         package init(description: String) { self.description = description }
-    }
-
-    /// How etcd's configuration file expresses a flag; nil if the flag's name is a key of its own. Covey's server accepts both forms.
-    package static func sectionForm(of flag: String) -> String? {
-        let sections = [("peer-", "peer-transport-security"), ("client-", "client-transport-security")]
-        guard let (prefix, section) = sections.first(where: { flag.hasPrefix($0.0) }) else { return nil }
-        let name = flag.dropFirst(prefix.count)
-        if name.hasPrefix("cert-allowed-") { return "\(section): {\(name.dropFirst("cert-".count)): [NAME, NAME]}" }
-        return name == "skip-client-san-verification" ? "\(section): {\(name): true}" : nil
     }
 
     /// Reads the settings of one parsed file. `name` is the file's name, for error messages.
@@ -58,25 +59,27 @@ package struct LocalOverride: Sendable, Equatable {
     private static func one(_ file: String, _ section: String, _ key: String, _ value: ParsedInventoryNode) throws(Refusal) -> LocalOverride
     {
         let name = section.isEmpty ? key : "\(section).\(key)"
-        if key.hasSuffix("crl-file") {
+        // A flag's name is moved to its section, because a server would ignore it at the top level.
+        let flag = ConfigurationKeys.flag(at: name) ?? key
+        if flag.hasSuffix("crl-file") {
             throw Refusal(description: "\(file):\(value.place.line): \(name) would replace Covey's own revocation list; delete it")
         }
-        if isReservedForInventory(section, key) {
+        if isReservedForInventory(flag) {
             throw Refusal(
                 description: "\(file):\(value.place.line): \(name) affects the member's identity or addresses, which come from the "
                     + "inventory; delete it")
         }
-        return LocalOverride(file: file, section: section, key: key, yaml: try yaml(file, name, value))
+        let path = ConfigurationKeys.path(of: flag)
+        let (usual, last) = path.firstIndex(of: ".").map { (path[..<$0], path[$0...].dropFirst()) } ?? ("", path[...])
+        return LocalOverride(file: file, section: String(usual), key: String(last), yaml: try yaml(file, name, value))
     }
 
     /// Settings on which the agent, the other members or certificates depend. Only the inventory may set them.
-    package static func isReservedForInventory(_ section: String, _ key: String) -> Bool {
-        if section.hasSuffix("-transport-security") {
-            return ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "auto-tls"].contains(key)
-        }
-        return ["name", "data-dir", "wal-dir", "force-new-cluster", "client-admission-file"].contains(key)
-            || key.hasPrefix("initial-") && key != "initial-election-tick-advance"
-            || key.hasSuffix("-urls") || key.hasPrefix("discovery")
+    package static func isReservedForInventory(_ flag: String) -> Bool {
+        let tls = ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "auto-tls"].flatMap { [$0, "peer-" + $0] }
+        return (tls + ["name", "data-dir", "wal-dir", "force-new-cluster", "client-admission-file"]).contains(flag)
+            || flag.hasPrefix("initial-") && flag != "initial-election-tick-advance"
+            || flag.hasSuffix("-urls") || flag.hasPrefix("discovery")
     }
 
     private static func yaml(_ file: String, _ name: String, _ value: ParsedInventoryNode) throws(Refusal) -> String {

@@ -272,15 +272,6 @@ package struct ServerSettings: Sendable, Equatable {
         return out
     }
 
-    /// Removes the sections that fill fields of etcd's configuration by their Go names.
-    package static func withoutEtcdOnlySections(_ file: String) -> String {
-        var isInside = false
-        return file.split(separator: "\n").filter { line in
-            if !line.hasPrefix(" ") { isInside = line.hasSuffix("TLSInfo:") }
-            return !isInside
-        }.joined(separator: "\n")
-    }
-
     private func isOverridden(_ section: String, _ key: String) -> Bool {
         localOverrides.contains { $0.section == section && $0.key == key }
     }

@@ -183,9 +183,6 @@ package struct MemberFiles {
     private func checkEtcdReads(_ overrides: [LocalOverride], _ inventory: Inventory, forNextStart: Bool) throws(AgentError) {
         for setting in overrides {
             let ignored = "etcd would ignore \(setting.key) in \(machine.displayPath(setting.file)) on \(machine.name)"
-            if setting.section.isEmpty, let form = LocalOverride.sectionForm(of: setting.key) {
-                throw AgentError(.refused, "\(ignored). Write it as `\(form)`")
-            }
             if setting.key.hasPrefix("allowed-"), !setting.yaml.hasPrefix("[") {
                 throw AgentError(.refused, "etcd needs a list for \(setting.key) in \(machine.displayPath(setting.file)): [NAME]")
             }
@@ -241,7 +238,7 @@ extension LocalOverride {
             let bytes: [UInt8]
             do throws(SystemError) { bytes = try machine.disk.read(path) } catch { throw Refusal(description: "\(error)") }
             let root: YAMLNode?
-            do throws(YAMLError) { root = try YAMLNode.parse(bytes) } catch {
+            do throws(YAMLError) { root = try YAMLNode.parse(bytes)?.asEtcdReadsIt } catch {
                 throw Refusal(description: "\(path):\(error.line): \(error.problem)")
             }
             all += try read(path, root.map { ParsedInventoryNode($0) })

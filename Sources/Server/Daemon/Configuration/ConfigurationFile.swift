@@ -2,49 +2,18 @@
 // nanoseconds, and some lists must be lists. As in etcd, unknown keys are ignored; the server logs them.
 
 import CLI
+import Compatibility
 import YAML
 
 struct ConfigurationFile {
-    /// Top-level keys that contain a map, and the flags that the keys of the map stand for.
-    private static let sections: [String: [String: String]] = [
-        "client-transport-security": [
-            "cert-file": "cert-file", "key-file": "key-file", "client-cert-file": "client-cert-file",
-            "client-key-file": "client-key-file", "client-cert-auth": "client-cert-auth",
-            "trusted-ca-file": "trusted-ca-file", "auto-tls": "auto-tls",
-            "allowed-cn": "client-cert-allowed-cn", "allowed-hostname": "client-cert-allowed-hostname",
-            "client-crl-file": "client-crl-file",
-        ],
-        "peer-transport-security": [
-            "cert-file": "peer-cert-file", "key-file": "peer-key-file", "client-cert-file": "peer-client-cert-file",
-            "client-key-file": "peer-client-key-file", "client-cert-auth": "peer-client-cert-auth",
-            "trusted-ca-file": "peer-trusted-ca-file", "auto-tls": "peer-auto-tls",
-            "allowed-cn": "peer-cert-allowed-cn",
-            "allowed-hostname": "peer-cert-allowed-hostname", "crl-file": "peer-crl-file",
-            "skip-client-san-verification": "peer-skip-client-san-verification",
-        ],
-        "socket-options": ["reuse-port": "socket-reuse-port", "reuse-address": "socket-reuse-address"],
-    ]
-
-    private static let discoveryClient: [[String]: String] = [
-        ["token"]: "discovery-token", ["client", "dial-timeout"]: "discovery-dial-timeout",
-        ["client", "endpoints"]: "discovery-endpoints",
-        ["client", "request-timeout"]: "discovery-request-timeout",
-        ["client", "keepalive-time"]: "discovery-keepalive-time",
-        ["client", "keepalive-timeout"]: "discovery-keepalive-timeout",
-        ["client", "secure", "cert"]: "discovery-cert", ["client", "secure", "key"]: "discovery-key",
-        ["client", "secure", "cacert"]: "discovery-cacert",
-        ["client", "secure", "insecure-transport"]: "discovery-insecure-transport",
-        ["client", "secure", "insecure-skip-tls-verify"]: "discovery-insecure-skip-tls-verify",
-        ["client", "auth", "username"]: "discovery-user", ["client", "auth", "password"]: "discovery-password",
-    ]
-
     /// Flags whose values a file gives as a list.
     private static let lists: Set<String> = ["cipher-suites", "log-outputs", "discovery-endpoints"]
     private static let urlLists: Set<String> = [
         "listen-peer-urls", "listen-client-urls", "listen-client-http-urls", "listen-metrics-urls",
         "initial-advertise-peer-urls", "advertise-client-urls",
     ]
-    private static let otherNames = ["experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries"]
+    /// Flags for which an empty text is a value. For all others, it means the same as no key.
+    private static let mayBeEmpty: Set<String> = ["name", "initial-cluster-token", "auth-token"]
 
     private var values = OptionValues(ServerOptions.all)
     private(set) var unknownKeys: [String] = []
@@ -56,62 +25,38 @@ struct ConfigurationFile {
 
     static func load(_ bytes: [UInt8]) throws(Failure) -> (values: OptionValues, unknownKeys: [String]) {
         let root: YAMLNode?
-        do throws(YAMLError) { root = try YAMLNode.parse(bytes) } catch {
+        do throws(YAMLError) { root = try YAMLNode.parse(bytes)?.asEtcdReadsIt } catch {
             throw .logged("error converting YAML to JSON: \(error)")
         }
         var file = ConfigurationFile()
-        if let root, root.scalar != .null { try file.read(root) }
+        if let root { try file.read(root) }
         return (file.values, file.unknownKeys)
     }
 
-    private mutating func read(_ root: YAMLNode) throws(Failure) {
-        guard case .mapping(let entries) = root.content else {
-            throw .logged(
-                "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal \(ConfigurationFile.typeName(root)) "
-                    + "into Go value of type embed.configYAML")
-        }
-        for (key, node) in entries {
-            guard case .scalar(let name, _) = key.content else { continue }
-            if let section = ConfigurationFile.sections[name] {
-                try readSection(name, node, section)
-            } else if name == "discovery-config" {
-                try readDiscovery(node, [])
-            } else if let option = values.option(ConfigurationFile.otherNames[name] ?? name), name != "config-file" {
-                try set(option, node, field: "configYAML." + name)
-            } else {
-                unknownKeys.append("\(name) (line \(key.line))")
-            }
-        }
-    }
-
-    private mutating func readSection(_ name: String, _ node: YAMLNode, _ keys: [String: String]) throws(Failure) {
+    private mutating func read(_ node: YAMLNode, section: String? = nil) throws(Failure) {
         guard case .mapping(let entries) = node.content else {
             if node.scalar == .null { return }
-            throw mismatch(
-                node, field: "configYAML." + name,
-                type: name == "socket-options" ? "transport.SocketOpts" : "embed.securityConfig")
-        }
-        for (key, value) in entries {
-            guard case .scalar(let text, _) = key.content else { continue }
-            guard let flag = keys[text], let option = values.option(flag) else {
-                unknownKeys.append("\(name).\(text) (line \(key.line))")
-                continue
+            if let section {
+                let type = section == "socket-options" ? "transport.SocketOpts" : "embed.securityConfig"
+                throw mismatch(node, field: "configYAML." + section, type: section.hasPrefix("discovery") ? "struct" : type)
             }
-            try set(option, value, field: "securityConfig.\(name).\(text)", listAllowed: true)
+            throw .logged(
+                "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal \(ConfigurationFile.typeName(node)) "
+                    + "into Go value of type embed.configYAML")
         }
-    }
-
-    private mutating func readDiscovery(_ node: YAMLNode, _ path: [String]) throws(Failure) {
-        guard case .mapping(let entries) = node.content else { return }
         for (key, value) in entries {
-            guard case .scalar(let text, _) = key.content else { continue }
-            let here = path + [text]
-            if let flag = ConfigurationFile.discoveryClient[here], let option = values.option(flag) {
-                try set(option, value, field: "configYAML.discovery-config." + here.joined(separator: "."))
-            } else if case .mapping = value.content {
-                try readDiscovery(value, here)
+            guard case .scalar(let name, _) = key.content else { continue }
+            let path = section.map { "\($0).\(name)" } ?? name
+            // A dot in a key does not lead into a section.
+            let flag = name.contains(".") ? nil : ConfigurationKeys.flag(at: path)
+            if flag != nil, ConfigurationKeys.isSection(path) {
+                try read(value, section: path)
+            } else if let option = flag.flatMap(values.option), !ServerOptions.ignored.contains(option.name) {
+                let isSecurity = section?.hasSuffix("-security") == true
+                try set(option, value, field: (isSecurity ? "securityConfig." : "configYAML.") + path, listAllowed: isSecurity)
             } else {
-                unknownKeys.append("discovery-config.\(here.joined(separator: ".")) (line \(key.line))")
+                let usual = ConfigurationKeys.path(of: path)
+                unknownKeys.append("\(path) (line \(key.line)\(usual == path ? "" : "; its place is \(usual)"))")
             }
         }
     }
@@ -121,7 +66,10 @@ struct ConfigurationFile {
     private mutating func set(
         _ option: Option, _ node: YAMLNode, field: String, listAllowed: Bool = false
     ) throws(Failure) {
-        if node.scalar == .null { return }
+        if node.scalar == .null || node.scalar == .text("") && !Self.mayBeEmpty.contains(option.name) { return }
+        // `proxy: off` is a boolean in YAML, which passes unnoticed from etcd 3.6 on.
+        if option.name == "proxy", node.scalar == .bool(false) { return }
+        if option.name == "self-signed-cert-validity", node.scalar == .number("0") { return }
         let isList = ConfigurationFile.lists.contains(option.name)
         if case .sequence(let items) = node.content, isList || listAllowed {
             var texts: [String] = []

@@ -62,7 +62,9 @@ package enum ServerCommandLine {
             if path.isEmpty {
                 values = try withEnvironment(values, environment, &notices)
             } else {
+                let imports = try requestsImport(values, environment)
                 values = try fromFile(path, file, &notices)
+                if imports { values.set("import-etcd-data", .bool(true), from: .flag) }
             }
             notices += warnings(values)
             let configuration: ServerConfiguration
@@ -116,6 +118,13 @@ package enum ServerCommandLine {
             if let path = environment.value(prefix + "_CONFIG_FILE") { return path }
         }
         return ""
+    }
+
+    /// A configuration file replaces all flags and variables but this one, so that etcd's own file need not be edited for a migration.
+    private static func requestsImport(_ given: OptionValues, _ environment: EnvironmentVariables) throws(FatalConfigurationError) -> Bool {
+        var values = OptionValues(given.options.filter { $0.name == "import-etcd-data" })
+        do { _ = try environment.apply(prefixes: prefixes, to: &values, longReasons: false) } catch { throw .refused(error.description) }
+        return given.bool("import-etcd-data") || values.bool("import-etcd-data")
     }
 
     private static func withEnvironment(
@@ -226,6 +235,11 @@ package enum ServerCommandLine {
         for gate in FeatureGates.known where gates.isExplicitlySet(gate.name) && gates[gate.name] != gate.isOn {
             guard let note = FeatureGates.notes[gate.name] else { continue }
             warn("feature gate is accepted but has no effect", [("gate", .text(gate.name)), ("reason", .text(note))])
+        }
+        if values.source("auto-compaction-retention") == .file, !values.isSet("auto-compaction-mode"),
+            Int(values.text("auto-compaction-retention")) ?? 0 > 0
+        {
+            warn("the file has no auto-compaction-mode, so history is compacted periodically; etcd 3.4 and 3.5 keep it in that case", [])
         }
         if values.integer("quota-backend-bytes") > 8 << 30 {
             warn(

@@ -16,7 +16,7 @@ extension ServerConfiguration {
         try verifyBootstrapSources(values)
         try verifyTiming()
         try verifyTLS()
-        if values.isSet("listen-client-urls") && !values.isSet("advertise-client-urls") {
+        if [.flag, .environment].contains(values.source("listen-client-urls")) && !values.isSet("advertise-client-urls") {
             throw ConfigurationError.advertiseClientURLs
         }
         if gates["LeaseCheckpointPersist"] && !gates["LeaseCheckpoint"] {
@@ -43,10 +43,9 @@ extension ServerConfiguration {
     }
 
     private func verifyBootstrapSources(_ values: OptionValues) throws(ConfigurationError) {
-        let usesV3Discovery = values.isSet("discovery-token") || values.isSet("discovery-endpoints")
-        let sources = [
-            values.isSet("initial-cluster"), values.isSet("discovery"), !discovery.srvDomain.isEmpty, usesV3Discovery,
-        ]
+        func isGiven(_ flag: String) -> Bool { values.isSet(flag) && !values.text(flag).isEmpty }
+        let usesV3Discovery = isGiven("discovery-token") || isGiven("discovery-endpoints")
+        let sources = ["initial-cluster", "discovery", "discovery-srv"].map(isGiven) + [usesV3Discovery]
         if sources.filter({ $0 }).count > 1 {
             throw ConfigurationError(
                 usesV3Discovery
@@ -158,7 +157,8 @@ extension ServerConfiguration {
         let text = autoCompaction.retentionText
         if text.isEmpty { return 0 }
         if let number = Int64(text), number >= 0 {
-            return autoCompaction.mode == .periodic ? number &* 3600 * GoDuration.second : number
+            // A million hours are as good as more, which could overflow.
+            return autoCompaction.mode == .periodic ? min(number, 1_000_000) * 3600 * GoDuration.second : number
         }
         do throws(GoDuration.ParseError) { return try GoDuration.parse(text) } catch {
             throw ConfigurationError("error parsing CompactionRetention: \(error.description)")
@@ -182,7 +182,8 @@ extension ServerConfiguration {
             let origin = discovery.isUsed ? "discovery" : "initial"
             throw ConfigurationError("\(origin) cluster \(cluster) has duplicate url")
         }
-        try compare(own: own, resolve)
+        // A member that joins has its URLs from `member add`.
+        if initialClusterState == .new { try compare(own: own, resolve) }
         return cluster
     }
 
@@ -218,33 +219,26 @@ extension ServerConfiguration {
         return "\(list(a)) != \(list(b))"
     }
 
-    /// If a listener accepts every address and no advertised URL was given, this machine's own address is advertised.
+    /// If the first listener accepts every address and the advertised URL is the default, this machine's own address is advertised.
     package mutating func adoptDefaultHost(_ host: String, _ values: OptionValues) -> Bool {
-        func listensEverywhere(_ urls: [MemberURL]) -> Bool {
-            urls.contains { $0.host == "0.0.0.0" || $0.host == "::" }
+        func replacement(_ advertised: [MemberURL], _ flag: String, _ listeners: [MemberURL]) -> [MemberURL]? {
+            guard let first = listeners.first, first.host == "0.0.0.0", advertised.count == 1,
+                values.option(flag)?.defaultValue == .text(advertised[0].description)
+            else { return nil }
+            return [MemberURL(scheme: advertised[0].scheme, address: HostPort.join(host, first.port))]
         }
-        func replaced(_ urls: [MemberURL], _ listeners: [MemberURL]) -> [MemberURL] {
-            let ports = listeners.map(\.port)
-            return urls.enumerated().map { i, url in
-                MemberURL(
-                    scheme: url.scheme, address: HostPort.join(host, ports.count == urls.count ? ports[i] : url.port))
-            }
+        let clients = replacement(advertiseClientURLs, "advertise-client-urls", listenClientURLs)
+        advertiseClientURLs = clients ?? advertiseClientURLs
+        // An --initial-cluster that names this member at localhost would no longer match.
+        let isListed = values.isSet("initial-cluster") && values.text("initial-cluster").contains("\(name)=http://localhost:2380")
+        guard !isListed, let peers = replacement(advertisePeerURLs, "initial-advertise-peer-urls", listenPeerURLs) else {
+            return clients != nil
         }
-        var changed = false
-        if !values.isSet("initial-advertise-peer-urls") && listensEverywhere(listenPeerURLs) {
-            let before = clusterFromDefault
-            advertisePeerURLs = replaced(advertisePeerURLs, listenPeerURLs)
-            if !values.isSet("initial-cluster") && initialCluster == before { initialCluster = clusterFromDefault }
-            changed = true
-        }
-        if !values.isSet("advertise-client-urls") && listensEverywhere(listenClientURLs) {
-            advertiseClientURLs = replaced(advertiseClientURLs, listenClientURLs)
-            changed = true
-        }
-        return changed
+        let isDerived = initialCluster == clusterFromName
+        advertisePeerURLs = peers
+        if isDerived { initialCluster = clusterFromName }
+        return true
     }
-
-    private var clusterFromDefault: String { advertisePeerURLs.map { "\(name)=\($0)" }.joined(separator: ",") }
 }
 
 extension ConfigurationError {

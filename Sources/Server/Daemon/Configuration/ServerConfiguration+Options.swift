@@ -19,9 +19,9 @@ extension ServerConfiguration {
         func urls(_ name: String) throws(ConfigurationError) -> [MemberURL] {
             let text = values.text(name)
             if text.isEmpty { return [] }
-            do throws(URLError) { return try URLList.parse(text) } catch {
-                throw ConfigurationError(error.description)
-            }
+            let all: [MemberURL]
+            do throws(URLError) { all = try URLList.parse(text) } catch { throw ConfigurationError(error.description) }
+            return all.enumerated().filter { !all[..<$0.offset].contains($0.element) }.map(\.element)
         }
         func list(_ name: String) -> [String] { values.text(name).split(separator: ",").map(String.init) }
 
@@ -70,8 +70,9 @@ extension ServerConfiguration {
         isReadReplica = values.bool("read-replica")
         compressesPeerEntries = values.bool("peer-compression")
         preVote = values.bool("pre-vote")
-        guard let mode = AutoCompaction.Mode(rawValue: values.text("auto-compaction-mode")) else {
-            let text = values.text("auto-compaction-mode")
+        let text = values.text("auto-compaction-mode")
+        let needsNoMode = text.isEmpty && ["", "0"].contains(values.text("auto-compaction-retention"))
+        guard let mode = needsNoMode ? .periodic : AutoCompaction.Mode(rawValue: text) else {
             throw ConfigurationError(
                 text.isEmpty ? "undefined auto-compaction-mode" : "unknown auto-compaction-mode \(GoStrconv.quote(text))")
         }
@@ -121,7 +122,7 @@ extension ServerConfiguration {
         downgradeCheckInterval = values.duration("downgrade-check-time")
         learnersMax = values.integer("max-learners")
         gates = try ServerConfiguration.featureGates(values)
-        if initialCluster == "default=http://localhost:2380" && !values.isSet("initial-cluster") && name != "default" {
+        if initialCluster == "default=http://localhost:2380" && name != "default" {
             initialCluster = clusterFromName
         }
         if !values.isSet("initial-cluster") && (!discovery.srvDomain.isEmpty || discovery.isUsed) {
@@ -141,7 +142,7 @@ extension ServerConfiguration {
     }
 
     /// `name=url` for each advertised peer URL.
-    private var clusterFromName: String { advertisePeerURLs.map { "\(name)=\($0)" }.joined(separator: ",") }
+    var clusterFromName: String { advertisePeerURLs.map { "\(name)=\($0)" }.joined(separator: ",") }
 
     private static func withOldSpellings(_ given: OptionValues) throws(ConfigurationError) -> OptionValues {
         var values = given
@@ -215,10 +216,10 @@ extension ServerConfiguration {
     ) throws(ConfigurationError) -> LogSettings {
         var settings = LogSettings()
         settings.identifier = "etcd"
-        settings.level = LogLevel(values.text("log-level")) ?? .info
+        settings.level = LogLevel(values.text("log-level").lowercased()) ?? .info
         if values.bool("debug") { settings.level = .debug }
         settings.format = LogFormat(rawValue: values.text("log-format")) ?? .json
-        settings.outputs = Set(outputs).sorted()
+        if !outputs.isEmpty { settings.outputs = Set(outputs).sorted() }
         switch values.text("logger") {
         case "zap", "": break
         case "capnslog": throw ConfigurationError("--logger=capnslog is removed in v3.5")

@@ -270,16 +270,19 @@ package enum ServerOptions {
             group: "Profiling and Monitoring"),
     ]
 
+    private static let logLevels = ["debug", "info", "warn", "error", "dpanic", "panic", "fatal"]
+
     private static let logging: [Option] = [
         Option("logger", default: "zap", "Logger to use; only 'zap' is supported.", group: "Logging"),
         Option(
             "log-outputs", default: "default",
             "'default', 'stdout', 'stderr', 'systemd/journal' or files, comma separated.", group: "Logging"),
-        one(
-            of: ["debug", "info", "warn", "error", "dpanic", "panic", "fatal"], "log-level", "info",
-            "debug, info, warn, error, dpanic, panic or fatal.", group: "Logging",
-            reason: { "unrecognized level: \(GoStrconv.quote($0))" }),
-        one(of: ["json", "console"], "log-format", "json", "'json' or 'console'.", group: "Logging"),
+        Option("log-level", default: "info", "debug, info, warn, error, dpanic, panic or fatal.", group: "Logging", choices: logLevels) {
+            $0.isEmpty || logLevels.contains($0.lowercased()) ? nil : "unrecognized level: \(GoStrconv.quote($0))"
+        },
+        Option("log-format", default: "json", "'json' or 'console'.", group: "Logging", choices: ["json", "console"]) {
+            ["", "json", "console"].contains($0) ? nil : "invalid value"
+        },
         Option("enable-log-rotation", .bool, "Rotate the log file.", group: "Logging"),
         Option(
             "log-rotation-config-json",

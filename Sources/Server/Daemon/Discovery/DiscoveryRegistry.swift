@@ -57,16 +57,17 @@ final class DiscoveryRegistry: Sendable {
 
     private static func configuration(_ settings: ServerConfiguration.Discovery) -> ClientConfiguration {
         let timeout = Duration.nanoseconds(max(settings.requestTimeout, 1_000_000))
+        let allowsCleartext =
+            settings.insecureTransport && settings.caFile.isEmpty && settings.certFile.isEmpty && !settings.insecureSkipVerify
         var configuration = ClientConfiguration(
             endpoints: settings.endpoints.map { endpoint in
-                // An endpoint without a scheme uses cleartext if --discovery-insecure-transport allows it.
-                settings.insecureTransport && !endpoint.contains("://") ? "http://" + endpoint : endpoint
+                allowsCleartext && !endpoint.contains("://") ? "http://" + endpoint : endpoint
             }, timeout: timeout)
         configuration.connectionWait = timeout
         configuration.connectTimeout = .nanoseconds(max(settings.dialTimeout, 0))
         if settings.keepAliveTime > 0 { configuration.keepaliveInterval = .nanoseconds(settings.keepAliveTime) }
         if settings.keepAliveTimeout > 0 { configuration.keepaliveTimeout = .nanoseconds(settings.keepAliveTimeout) }
-        if !settings.insecureTransport || configuration.endpoints.contains(where: { $0.hasPrefix("https:") || $0.hasPrefix("unixs:") }) {
+        if !allowsCleartext || configuration.endpoints.contains(where: { $0.hasPrefix("https:") || $0.hasPrefix("unixs:") }) {
             configuration.tls = ClientConfiguration.TLS(
                 trustedCA: settings.caFile.isEmpty ? nil : settings.caFile, certificate: settings.certFile,
                 key: settings.keyFile, insecureSkipVerify: settings.insecureSkipVerify)

@@ -28,7 +28,8 @@ extension HTTPServer.Limits {
         messageBytesMax = min(Int(clamping: configuration.requestBytesMax), Int(UInt32.max)) + 524_288
         // A JSON body is larger than its protobuf message: a third more for base64, plus field names, quotes and spaces.
         bodyBytesMax = 2 * messageBytesMax
-        maxConcurrentStreams = configuration.concurrentStreamsMax
+        // For etcd, 0 means no limit.
+        maxConcurrentStreams = configuration.concurrentStreamsMax == 0 ? .max : configuration.concurrentStreamsMax
         metadataRead = Caller.metadataRead + (configuration.traces == nil ? [] : [Tracer.header])
         pingIntervalMin = UInt64(max(0, configuration.keepAlive.minimumInterval))
         if configuration.keepAlive.interval > 0 { keepaliveInterval = UInt64(configuration.keepAlive.interval) }

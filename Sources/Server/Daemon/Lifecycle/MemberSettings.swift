@@ -15,13 +15,13 @@ extension ServerConfiguration {
         settings.snapshotCount = max(1, snapshotCount)
         settings.catchUpEntries = snapshotCatchupEntries
         settings.quotaBytes = quotaBytes.map { Int($0) }
-        settings.maxRequestBytes = Int(clamping: requestBytesMax)
+        settings.maxRequestBytes = Int(min(requestBytesMax, 1 << 40))
         settings.maxTxnOperations = Int(clamping: transactionOperationsMax)
         settings.electionTimeout = electionMilliseconds * 1_000_000
         settings.heartbeat = heartbeatMilliseconds * 1_000_000
         if batchInterval > 0 { settings.batchInterval = UInt64(batchInterval) }
         if batchLimit > 0 { settings.batchLimit = Int(batchLimit) }
-        if watchProgressInterval > 0 { settings.progressInterval = UInt64(watchProgressInterval) }
+        if watchProgressInterval > 0 { settings.progressInterval = UInt64(max(watchProgressInterval, 100_000_000)) }
         settings.slowRequest = UInt64(max(0, warningUnaryRequestDuration))
         settings.slowApply = UInt64(max(0, warningApplyDuration))
         settings.raft.preVote = preVote
@@ -41,7 +41,7 @@ extension ServerConfiguration {
             electionTicks: settings.electionTicks, heartbeat: Nanoseconds(settings.heartbeat))
         state.lease.checkpoints = settings.leaseCheckpoints
         state.lease.persistCheckpoints = gates["LeaseCheckpointPersist"]
-        state.tokenTimeToLive = Nanoseconds(authTokenTTLSeconds) * .second
+        if authTokenTTLSeconds > 0 { state.tokenTimeToLive = Nanoseconds(0).adding(seconds: Int64(clamping: authTokenTTLSeconds)) }
         state.learnersMax = Int(learnersMax)
         state.certificatesNameUsers = clientTLS.requiresClientCertificate
         state.remembersCompactionHashes = gates["CompactHashCheck"]

@@ -19,33 +19,44 @@ struct ServerTLS {
 
     init(_ configuration: ServerConfiguration, report: @escaping @Sendable (String) -> Void) throws(Failure) {
         do {
+            let urls = configuration.listenClientURLs + configuration.listenClientHTTPURLs + configuration.listenMetricsURLs
             do {
-                let client = try ServerTLS.files(configuration, configuration.clientTLS, isPeer: false)
-                if let client { clients = try TLSContext(client) { report("client certificates: \($0)") } }
-            } catch { throw Failure(description: "\(error)", concernsClientTLS: true) }
-            if let peer = try ServerTLS.files(configuration, configuration.peerTLS, isPeer: true) {
-                peers = try TLSContext(peer) { report("peer certificates: \($0)") }
-                var dialling = TLSConfiguration.client(
-                    trustedCA: configuration.peerTLS.trustedCAFile.isEmpty ? nil : configuration.peerTLS.trustedCAFile,
-                    certificate: configuration.peerTLS.clientCertFile.isEmpty ? peer.certificateFile : configuration.peerTLS.clientCertFile,
-                    key: configuration.peerTLS.clientKeyFile.isEmpty ? peer.keyFile : configuration.peerTLS.clientKeyFile,
-                    insecureSkipVerify: configuration.peerTLS.isEmpty && configuration.peerTLS.selfSigned)
-                dialling.applicationProtocols = []
-                // The same allowlist and revocation list apply to incoming and outgoing peer connections.
-                dialling.revocationFile = peer.revocationFile
-                dialling.allowedCommonNames = peer.allowedCommonNames
-                dialling.allowedHosts = peer.allowedHosts
-                // Members found by DNS must prove that they belong to the domain, unless the cluster has its own CA.
-                if !configuration.discovery.srvDomain.isEmpty && configuration.peerTLS.trustedCAFile.isEmpty {
-                    dialling.serverName = configuration.discovery.srvDomain
+                if urls.contains(where: \.usesTLS), let client = try ServerTLS.files(configuration, configuration.clientTLS, isPeer: false)
+                {
+                    clients = try TLSContext(client) { report("client certificates: \($0)") }
                 }
-                dialling.minimumVersion = peer.minimumVersion
-                dialling.maximumVersion = peer.maximumVersion
-                toPeers = try TLSContext(dialling)
-            } else {
-                toPeers = nil
-            }
+            } catch { throw Failure(description: "\(error)", concernsClientTLS: true) }
+            let peer = try ServerTLS.files(configuration, configuration.peerTLS, isPeer: true)
+            if let peer { peers = try TLSContext(peer) { report("peer certificates: \($0)") } }
+            // A member without a certificate may still have peers that use TLS.
+            let mayUseTLS = peer != nil || !configuration.peerTLS.trustedCAFile.isEmpty || configuration.initialCluster.contains("https://")
+            if mayUseTLS { toPeers = try TLSContext(ServerTLS.dialling(configuration, as: peer)) }
         } catch let error as Failure { throw error } catch { throw Failure(description: "\(error)") }
+    }
+
+    /// The same allowlist, revocation list, versions and cipher suites apply to incoming and outgoing peer connections.
+    private static func dialling(_ configuration: ServerConfiguration, as own: TLSConfiguration?) throws -> TLSConfiguration {
+        let tls = configuration.peerTLS
+        var result = TLSConfiguration.client(
+            trustedCA: tls.trustedCAFile.isEmpty ? nil : tls.trustedCAFile,
+            certificate: tls.clientCertFile.isEmpty ? own?.certificateFile ?? "" : tls.clientCertFile,
+            key: tls.clientKeyFile.isEmpty ? own?.keyFile ?? "" : tls.clientKeyFile, insecureSkipVerify: tls.isEmpty && tls.selfSigned)
+        result.applicationProtocols = []
+        // Members found by DNS must prove that they belong to the domain, unless the cluster has its own CA.
+        if !configuration.discovery.srvDomain.isEmpty && tls.trustedCAFile.isEmpty { result.serverName = configuration.discovery.srvDomain }
+        try restrict(&result, configuration, tls)
+        return result
+    }
+
+    private static func restrict(_ result: inout TLSConfiguration, _ configuration: ServerConfiguration, _ tls: ServerConfiguration.TLS)
+        throws
+    {
+        result.revocationFile = tls.crlFile
+        result.allowedCommonNames = tls.allowedCommonNames
+        result.allowedHosts = tls.allowedHostnames
+        result.cipherSuites = configuration.cipherSuites
+        result.minimumVersion = try TLSVersion.parse(configuration.tlsMinVersion) ?? .tls12
+        result.maximumVersion = try TLSVersion.parse(configuration.tlsMaxVersion)
     }
 
     private static func files(
@@ -66,12 +77,7 @@ struct ServerTLS {
         var result = TLSConfiguration.server(
             certificate: certificate, key: key, trustedCA: tls.trustedCAFile.isEmpty ? nil : tls.trustedCAFile,
             requireClientCertificate: verifies)
-        result.revocationFile = tls.crlFile
-        result.allowedCommonNames = tls.allowedCommonNames
-        result.allowedHosts = tls.allowedHostnames
-        result.cipherSuites = configuration.cipherSuites
-        result.minimumVersion = try TLSVersion.parse(configuration.tlsMinVersion) ?? .tls12
-        result.maximumVersion = try TLSVersion.parse(configuration.tlsMaxVersion)
+        try restrict(&result, configuration, tls)
         if isPeer { result.applicationProtocols = ["http/1.1"] }
         return result
     }
