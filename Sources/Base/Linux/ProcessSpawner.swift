@@ -18,6 +18,8 @@ package enum ProcessSpawner {
         unsafe sigemptyset(&none)
         var all = sigset_t()
         unsafe sigfillset(&all)
+        // nohup must protect a command that runs in this process's group, too.
+        if !isGroup { unsafe sigdelset(&all, SIGHUP) }
         unsafe posix_spawnattr_setsigmask(&attributes, &none)
         unsafe posix_spawnattr_setsigdefault(&attributes, &all)
         unsafe posix_spawnattr_setpgroup(&attributes, 0)

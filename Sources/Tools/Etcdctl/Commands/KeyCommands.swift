@@ -21,18 +21,11 @@ enum KeyCommands {
         let request = try KeyArguments.get(invocation.arguments, invocation.values)
         var session = try await CtlSession(invocation)
         if invocation.values.bool("stream") { return try await stream(request, &session) }
-        var pages = session.style.format == .simple ? RangePaginator(request) : nil
-        let first = pages?.next ?? request
-        var response = try await range(session, first)
+        let response = try await orFail { [session] () async throws(ClientError) in
+            try await session.client.kv.range(request, session.options)
+        }
         try checkStyle(&session)
         try await session.show(.get(response))
-        pages?.advance(response)
-        // The timeout applies to each page separately, so that reading a million keys does not time out.
-        while let request = pages?.next {
-            response = try await range(session, request)
-            try await session.show(.get(response))
-            pages?.advance(response)
-        }
     }
 
     /// Like etcdctl, this checks the output format only after the request.
@@ -68,10 +61,6 @@ enum KeyCommands {
             if let header = chunk.header { (whole.header, whole.more, whole.count) = (header, chunk.more, chunk.count) }
         }
         if session.style.format != .simple { try await session.show(.get(whole)) }
-    }
-
-    private static func range(_ session: CtlSession, _ request: RangeRequest) async throws(ToolError) -> RangeResponse {
-        try await orFail { () async throws(ClientError) in try await session.client.kv.range(request, session.options) }
     }
 
     static func delete(_ invocation: CtlInvocation) async throws(ToolError) {
@@ -119,8 +108,7 @@ enum KeyCommands {
         }
         let session = try await CtlSession(invocation)
         let request = CompactionRequest(revision: revision, physical: invocation.values.bool("physical"))
-        // A physical compaction waits until the data is removed, so it has no time limit.
-        let options = request.physical ? CallOptions() : session.options
+        let options = request.physical ? session.optionsOfLongCall : session.options
         _ = try await orFail { () async throws(ClientError) in try await session.client.kv.compact(request, options) }
         session.console.line("compacted revision \(revision)")
     }

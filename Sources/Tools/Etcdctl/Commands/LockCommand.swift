@@ -13,8 +13,9 @@ enum LockCommand {
             throw .arguments("lock takes a lock name argument and an optional command to execute")
         }
         let session = try await CtlSession(invocation)
+        let ttl = invocation.values.integer("ttl")
         let lease = try await orFail { () async throws(ClientError) in
-            try await LeaseSession(session.client, ttl: invocation.values.integer("ttl"))
+            try await LeaseSession(session.client, ttl: ttl > 0 ? ttl : 60)
         }
         let stop = StopEventMonitor(invocation.signals, lease)
         let line = LockQueue(session.client, name: name, lease: lease)

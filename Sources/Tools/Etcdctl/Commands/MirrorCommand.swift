@@ -69,10 +69,10 @@ struct KeyRangeMirror: Sendable {
         func add(_ more: Int) { count.add(Int64(more), ordering: .relaxed) }
     }
 
-    /// Mirrors until an error occurs. If `revision` is not 0, it skips the initial copy and starts with the changes from that revision.
+    /// Mirrors until an error occurs. If `revision` is above 1, it skips the initial copy and starts with the changes from that revision.
     func run(from revision: Int64) async throws(ClientError) {
         var next = revision
-        if revision == 0 { next = try await copyAll() + 1 }
+        if revision <= 1 { next = try await copyAll() + 1 }
         let feed = ReconnectingWatch(
             source,
             WatchCreateRequest(key: range.key, rangeEnd: range.end, startRevision: next))

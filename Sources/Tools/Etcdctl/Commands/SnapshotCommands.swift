@@ -41,7 +41,7 @@ enum SnapshotCommands {
         var received = 0
         var version = ""
         var diskFailure: SystemError?
-        let stream = session.client.maintenance.snapshot(SnapshotRequest())
+        let stream = session.client.maintenance.snapshot(SnapshotRequest(), session.optionsOfLongCall)
         do throws(ClientError) {
             while let chunk = try await stream.next() {
                 do { try file.append(chunk.blob) } catch {

@@ -51,6 +51,7 @@ enum UserCommands {
             return line.split(whereSeparator: \.isWhitespace).first.map(String.init) ?? ""
         }
         let first = PasswordPrompt.read("Password of \(user): ", invocation.console, input)
+        guard !first.isEmpty else { throw .arguments("empty password") }
         let second = PasswordPrompt.read("Type password of \(user) again for confirmation: ", invocation.console, input)
         guard first == second else { throw .arguments("given passwords are different") }
         return first

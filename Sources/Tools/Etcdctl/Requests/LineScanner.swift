@@ -4,43 +4,43 @@ import CLI
 import EtcdToolSupport
 import Primitives
 
-/// Consumes a line token by token.
+/// Consumes a line token by token. It reads scalars, because a quote and a combining mark after it would be one character.
 struct LineScanner {
-    private(set) var rest: Substring
+    private(set) var rest: ArraySlice<Unicode.Scalar>
 
-    init(_ text: some StringProtocol) { rest = Substring(text) }
+    init(_ text: some StringProtocol) { rest = ArraySlice(text.unicodeScalars) }
 
-    mutating func skipBlanks() { rest = rest.drop { $0 == " " || $0 == "\t" } }
+    /// Only ASCII has blanks, as in Go's regular expressions.
+    static func isBlank(_ scalar: Unicode.Scalar) -> Bool { " \t\n\r\u{c}".unicodeScalars.contains(scalar) }
 
-    mutating func consume(_ character: Character) -> Bool {
-        guard rest.first == character else { return false }
+    mutating func skipBlanks() { rest = rest.drop(while: Self.isBlank) }
+
+    mutating func consume(_ scalar: Unicode.Scalar) -> Bool {
+        guard rest.first == scalar else { return false }
         rest = rest.dropFirst()
         return true
     }
 
-    mutating func word() -> Substring {
-        let word = rest.prefix { !$0.isWhitespace }
+    mutating func word() -> String {
+        let word = rest.prefix { !Self.isBlank($0) }
         rest = rest.dropFirst(word.count)
-        return word
+        return String(String.UnicodeScalarView(word))
     }
 
     /// Reads a string in double quotes or backquotes; nil when there is none or it is malformed.
     mutating func quoted() -> Bytes? {
-        if rest.first == "`" {
-            guard let end = rest.dropFirst().firstIndex(of: "`") else { return nil }
-            defer { rest = rest[rest.index(after: end)...] }
-            return ArgumentBytesCodec.bytes(of: String(rest[rest.index(after: rest.startIndex)..<end]))
-        }
-        guard rest.first == "\"" else { return nil }
-        var end = rest.index(after: rest.startIndex)
-        while end < rest.endIndex, rest[end] != "\"" {
-            if rest[end] == "\\" { end = rest.index(after: end) }
-            if end < rest.endIndex { end = rest.index(after: end) }
-        }
+        if let literal = enclosed(in: "`") { return ArgumentBytesCodec.bytes(of: literal) }
+        return enclosed(in: "\"").flatMap(Self.unescaped)
+    }
+
+    /// Reads the text between two quotes. Only a double quote can be escaped.
+    mutating func enclosed(in quote: Unicode.Scalar) -> String? {
+        guard rest.first == quote else { return nil }
+        var end = rest.startIndex + 1
+        while end < rest.endIndex, rest[end] != quote { end += quote == "\"" && rest[end] == "\\" ? 2 : 1 }
         guard end < rest.endIndex else { return nil }
-        let inner = String(rest[rest.index(after: rest.startIndex)..<end])
-        rest = rest[rest.index(after: end)...]
-        return LineScanner.unescaped(inner)
+        defer { rest = rest[(end + 1)...] }
+        return String(String.UnicodeScalarView(rest[(rest.startIndex + 1)..<end]))
     }
 
     /// Handles Go's escapes: \a \b \f \n \r \t \v \\ \" \ooo \xhh \uhhhh \Uhhhhhhhh.
@@ -94,29 +94,17 @@ enum ShellWords {
         while true {
             text.skipBlanks()
             guard let first = text.rest.first else { return words }
-            if first == "\"", let end = closingQuote(text.rest) {
-                var quoted = LineScanner(text.rest[...end])
-                guard let bytes = quoted.quoted() else { throw ToolError(.badInput, "bad quoted string: \(line)") }
+            if let inner = text.enclosed(in: "\"") {
+                guard let bytes = LineScanner.unescaped(inner) else { throw ToolError(.badInput, "bad quoted string: \(line)") }
                 words.append(ArgumentBytesCodec.text(of: bytes))
-                text = LineScanner(text.rest[text.rest.index(after: end)...])
-            } else if first == "'", let end = text.rest.dropFirst().firstIndex(of: "'") {
-                words.append(String(text.rest[text.rest.index(after: text.rest.startIndex)..<end]))
-                text = LineScanner(text.rest[text.rest.index(after: end)...])
+            } else if let literal = text.enclosed(in: "'") {
+                words.append(literal)
             } else if first == "\"" || first == "'" {
                 // A quote without an end is skipped.
                 _ = text.consume(first)
             } else {
-                words.append(String(text.word()))
+                words.append(text.word())
             }
         }
-    }
-
-    private static func closingQuote(_ text: Substring) -> Substring.Index? {
-        var i = text.index(after: text.startIndex)
-        while i < text.endIndex, text[i] != "\"" {
-            if text[i] == "\\" { i = text.index(after: i) }
-            if i < text.endIndex { i = text.index(after: i) }
-        }
-        return i < text.endIndex ? i : nil
     }
 }

@@ -60,12 +60,12 @@ package struct TransactionScript {
         }
         let target = line[..<parenthesis]
         var text = LineScanner(line[line.index(after: parenthesis)...])
-        func malformed(_ key: Bytes, _ sign: Substring) -> ToolError {
+        func malformed(_ key: Bytes, _ sign: String) -> ToolError {
             let understood = "\(target)(\(GoStrconv.quote(key))) \(sign) \"\""
             return ToolError(.badInput, "malformed comparison: \(line); got \(understood)")
         }
         guard let key = text.quoted() else { throw malformed([], "") }
-        guard text.consume(")"), text.rest.first?.isWhitespace == true else { throw malformed(key, "") }
+        guard text.consume(")"), text.rest.first.map(LineScanner.isBlank) == true else { throw malformed(key, "") }
         text.skipBlanks()
         let sign = text.word()
         text.skipBlanks()

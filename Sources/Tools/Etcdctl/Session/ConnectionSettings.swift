@@ -20,7 +20,7 @@ struct ConnectionSettings: Sendable {
     /// Prompts for the password if a user was given without one.
     init(_ invocation: CtlInvocation) throws(ToolError) {
         let values = invocation.values
-        endpoints = values.list("endpoints")
+        endpoints = values.list("endpoints").map(URLList.trim)
         if !values.text("discovery-srv").isEmpty {
             endpoints = try SRVEndpointDiscovery.endpoints(
                 domain: values.text("discovery-srv"), name: values.text("discovery-srv-name"),
@@ -35,6 +35,8 @@ struct ConnectionSettings: Sendable {
         let receiveMax = values.integer("max-recv-bytes")
         receiveBytesMax = receiveMax > 0 ? Int(receiveMax) : Int(Int32.max)
         tls = try CertificateFlags(values, prefix: "").tls(endpoints: endpoints)
+        // DNS is not trusted, so the members that it names must prove that they belong to the domain.
+        if !values.bool("insecure-discovery") { tls?.serverName = values.text("discovery-srv") }
         let jwt = values.text("auth-jwt-token")
         token = jwt.isEmpty ? nil : jwt
         // With a token no password is needed, so there is no prompt.
@@ -110,7 +112,8 @@ enum CredentialFlags {
     ) throws(ToolError) -> ClientConfiguration.Credentials? {
         let user = invocation.values.text(userFlag)
         let password = invocation.values.text(passwordFlag)
-        guard !user.isEmpty else { return nil }
+        // Two empty variables in a script give a lone colon.
+        guard !user.isEmpty, user != ":" else { return nil }
         if !password.isEmpty { return .init(user: user, password: password) }
         if let colon = user.firstIndex(of: ":") {
             let name = String(user[..<colon])

@@ -51,6 +51,9 @@ struct CtlSession: Sendable {
     /// For calls that must end within the command's timeout.
     var options: CallOptions { CallOptions(deadline: deadline) }
 
+    /// For calls that take as long as the store is large. They have a time limit only if the user has set one.
+    var optionsOfLongCall: CallOptions { values.isSet("command-timeout") ? options : CallOptions() }
+
     func options(to endpoint: String) -> CallOptions { CallOptions(deadline: deadline, endpoint: endpoint) }
 
     func show(_ reply: CommandOutput) async throws(ToolError) {
