@@ -184,11 +184,9 @@ def test_namespace(covey, etcd35, member, directory, methods):
     ended.set()
     stream.cancel()
     expect(seen == [b"k1", b"k2", b"\xff", b"k2", b"\xff"], "a watch sees its own keys only", seen)
-    try:
-        call(inside, "/etcdserverpb.KV/Put", key=b"", value=b"x")
-        expect(False, "an empty key is refused")
-    except grpc.RpcError as error:
-        expect(error.details() == "etcdserver: key is not provided", "an empty key is refused", error.details())
+    for method, fields in (("Put", dict(value=b"x")), ("Range", dict(range_end=b"\0")), ("DeleteRange", dict(range_end=b"\0"))):
+        with pytest.raises(grpc.RpcError, match="etcdserver: key is not provided"):
+            call(inside, "/etcdserverpb.KV/" + method, key=b"", **fields)
     inside.close()
     outside.close()
     proxy.stop()
@@ -310,6 +308,7 @@ def test_invalid_flags(covey):
             (["--resolver-prefix", "x"], "invalid resolver-ttl 0"), (["--resolver-ttl", "5"], 'invalid resolver-prefix ""'),
             (["--resolver-ttl", "5", "--resolver-prefix", "x", "--advertise-client-url", ""], 'invalid advertise-client-url ""'),
             (["--listen-addr", "nothing"], "failed to validate listen address"), (["--metrics-addr", "x:1"], "is not a URL"),
+            (["--trusted-ca-file", "x"], "--trusted-ca-file needs --cert-file"),
             (["--cert-file", "x"], "--cert-file and --key-file"), (["--nonsense"], "unknown flag: --nonsense")):
         result = subprocess.run(covey + ["grpc-proxy", "start"] + args, capture_output=True, text=True, timeout=60)
         expect(result.returncode == 1 and text in result.stderr, " ".join(args), result.stderr)
@@ -328,8 +327,9 @@ def test_endpoint_auto_sync(covey, member, directory):
     proxy.stop()
 
 
-def test_proxies_discover_each_other(covey, etcd35, member, directory):
-    more = ("--resolver-prefix", "proxies", "--resolver-ttl", "5")
+@pytest.mark.parametrize("namespace", ["", "tenant/"])
+def test_proxies_discover_each_other(covey, etcd35, member, directory, namespace):
+    more = ("--resolver-prefix", "proxies", "--resolver-ttl", "5", "--namespace", namespace)
     proxies = [Proxy(covey, member.url, directory, *more), Proxy([etcd35 + "/etcd"], member.url, directory, *more),
                Proxy(covey, member.url, directory, *more)]
     addresses = {proxy.address for proxy in proxies}

@@ -17,7 +17,7 @@ final class ProxyMemberList {
     private let proxy: GRPCProxy
     private let advertised: String
     private let name: String
-    /// The value of --resolver-prefix with a trailing slash; empty if proxies do not register.
+    /// --namespace and --resolver-prefix with a trailing slash; empty if proxies do not register.
     private let directory: String
     private let ttl: Int64
     private let logger: Logger

@@ -33,9 +33,11 @@ struct ProxyNamespace {
     /// Returns the request with the prefix added to its keys; nil if the method has no keys.
     func request(_ path: String, _ message: RawSpan) throws(WireError) -> [UInt8]? {
         switch path {
-        case RPC.KV.range.path, RPC.KV.rangeStream.path: addingPrefix(try RangeRequest(decoding: message)).encoded()
+        // Outside a transaction, an empty key stays empty even with a range end, so that the member refuses it.
+        case RPC.KV.range.path, RPC.KV.rangeStream.path:
+            try changed(RangeRequest.self, message) { if !$0.key.isEmpty { $0 = addingPrefix($0) } }
+        case RPC.KV.deleteRange.path: try changed(DeleteRangeRequest.self, message) { if !$0.key.isEmpty { $0 = addingPrefix($0) } }
         case RPC.KV.put.path: addingPrefix(try PutRequest(decoding: message)).encoded()
-        case RPC.KV.deleteRange.path: addingPrefix(try DeleteRangeRequest(decoding: message)).encoded()
         case RPC.KV.txn.path: addingPrefix(try TxnRequest(decoding: message)).encoded()
         case RPC.Watch.watch.path: addingPrefix(try WatchRequest(decoding: message)).encoded()
         case RPC.Lock.lock.path: try changed(LockRequest.self, message) { $0.name = prefix + $0.name }

@@ -42,7 +42,7 @@ struct ProxySettings {
         listenAddress = values.text("listen-addr")
         advertised = values.text("advertise-client-url")
         namespace = values.text("namespace")
-        messageBytesMax = Int(max(0, values.integer("max-send-bytes")))
+        messageBytesMax = Self.sendBytesMax(values)
         concurrentStreamsMax = UInt32(clamping: values.unsigned("max-concurrent-streams"))
         pingIntervalMin = UInt64(max(0, values.duration("grpc-keepalive-min-time")))
         keepaliveInterval = UInt64(max(0, values.duration("grpc-keepalive-interval")))
@@ -84,6 +84,8 @@ struct ProxySettings {
                 trustedCA: ca.isEmpty ? nil : ca, certificate: certificate, key: key,
                 insecureSkipVerify: skipsVerification)
         }
+        // DNS is not trusted, so the members that it names must prove that they belong to the domain.
+        if found != nil, !values.bool("insecure-discovery") { configuration.tls?.serverName = values.text("discovery-srv") }
         if !certificate.isEmpty {
             // With a common name, members would authenticate every client of the proxy as that user.
             let name = try Certificate.load(certificate).first?.commonName ?? ""
@@ -92,12 +94,18 @@ struct ProxySettings {
                     "cert has non empty Common Name (\(name)): \(certificate); every client would be authenticated as that user")
             }
         }
-        configuration.sendBytesMax = Int(clamping: values.integer("max-send-bytes"))
-        configuration.receiveBytesMax = Int(clamping: min(max(0, values.integer("max-recv-bytes")), Int64(Int32.max)))
+        configuration.sendBytesMax = sendBytesMax(values)
+        let receiveMax = values.integer("max-recv-bytes")
+        configuration.receiveBytesMax = Int(receiveMax > 0 ? Int32(clamping: receiveMax) : .max)
         let keepalive = values.duration("dial-keepalive-time")
         if keepalive > 0 { configuration.keepaliveInterval = .nanoseconds(keepalive) }
         configuration.keepaliveTimeout = .nanoseconds(max(values.duration("dial-keepalive-timeout"), 1_000_000))
         return configuration
+    }
+
+    /// Zero stands for the default of etcd's client.
+    private static func sendBytesMax(_ values: OptionValues) -> Int {
+        values.integer("max-send-bytes") > 0 ? Int(values.integer("max-send-bytes")) : 2 << 20
     }
 
     // MARK: Connection to itself
@@ -126,7 +134,10 @@ struct ProxySettings {
             throw ConfigurationError("--cert-file and --key-file must both be given; the proxy presents this certificate to clients")
         }
         if certificate.isEmpty {
-            guard values.bool("auto-tls") else { return nil }
+            guard values.bool("auto-tls") else {
+                guard let flag = ["trusted-ca-file", "client-crl-file"].first(where: { !values.text($0).isEmpty }) else { return nil }
+                throw ConfigurationError("--\(flag) needs --cert-file and --key-file; without them, the proxy would serve anybody")
+            }
             let host = HostPort.split(values.text("listen-addr"))?.host ?? ""
             let files = try SelfSignedCertificateFiles.ensure(
                 in: values.text("data-dir") + "/fixtures/proxy", hosts: [host], years: UInt(values.unsigned("self-signed-cert-validity")),

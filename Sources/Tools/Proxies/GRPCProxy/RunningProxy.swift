@@ -45,8 +45,9 @@ final class RunningProxy {
             own = GRPCProxy(server, toItself, namespace: nil)
             pools.append(toItself)
         }
+        let prefix = settings.resolverPrefix.isEmpty ? "" : settings.namespace + settings.resolverPrefix
         members = ProxyMemberList(
-            proxy, advertised: settings.advertised, name: Self.hostName, prefix: settings.resolverPrefix, ttl: settings.resolverTTL,
+            proxy, advertised: settings.advertised, name: Self.hostName, prefix: prefix, ttl: settings.resolverTTL,
             logger)
         http = HTTP1Client(loop: loop, tls: try settings.cluster.tlsContext(["http/1.1"]), resolver: DNSResolver(loop))
         proxy.register(router, members: settings.advertised.isEmpty ? nil : { [members] in members.respond($0) })
@@ -68,7 +69,7 @@ final class RunningProxy {
         guard let (host, port) = HostPort.split(settings.listenAddress) else {
             throw ProxySettings.ConfigurationError("failed to validate listen address: \(settings.listenAddress)")
         }
-        guard let address = try SocketAddress.resolve(host: host, port: port, passive: true).first else {
+        guard let address = try SocketAddress.listening(host: host, port: port).first else {
             throw ProxySettings.ConfigurationError("--listen-addr: \(host) has no address")
         }
         if let reason = SelfForwardingCheck.loopError(settings.cluster.endpoints, listeningAt: address) {
@@ -132,7 +133,7 @@ final class RunningProxy {
     private static func limits(_ settings: ProxySettings) -> HTTPServer.Limits {
         var limits = HTTPServer.Limits()
         limits.messageBytesMax = settings.messageBytesMax
-        limits.maxConcurrentStreams = settings.concurrentStreamsMax
+        limits.maxConcurrentStreams = settings.concurrentStreamsMax == 0 ? .max : settings.concurrentStreamsMax
         limits.pingIntervalMin = settings.pingIntervalMin
         if settings.keepaliveInterval > 0 { limits.keepaliveInterval = settings.keepaliveInterval }
         if settings.keepaliveTimeout > 0 { limits.keepaliveTimeout = settings.keepaliveTimeout }

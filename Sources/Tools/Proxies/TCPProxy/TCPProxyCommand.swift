@@ -46,7 +46,7 @@ enum TCPProxyCommand {
             guard let (host, port) = HostPort.split(values.text("listen-addr")) else {
                 throw ConfigurationError(description: "failed to validate listen address: \(values.text("listen-addr"))")
             }
-            guard let address = try SocketAddress.resolve(host: host, port: port, passive: true).first else {
+            guard let address = try SocketAddress.listening(host: host, port: port).first else {
                 throw ConfigurationError(description: "--listen-addr: \(host) has no address")
             }
             if let reason = SelfForwardingCheck.loopError(targets.map(\.name), listeningAt: address) {
@@ -83,7 +83,7 @@ enum TCPProxyCommand {
         }
         return values.list("endpoints").map { text in
             let bare = ["http://", "https://"].first { text.hasPrefix($0) }.map { String(text.dropFirst($0.count)) } ?? text
-            return TCPProxy.Target(name: bare, priority: 0, weight: 0)
+            return TCPProxy.Target(name: String(bare.prefix { $0 != "/" }), priority: 0, weight: 0)
         }
     }
 }
