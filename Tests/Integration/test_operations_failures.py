@@ -307,6 +307,8 @@ def test_data_that_only_the_running_servers_still_have_is_rescued(env, directory
     until(lambda: "snapshot save" in str(operator.status()["remedies"][:1]), "no snapshot is advised", lambda: str(operator.status()))
     report = operator.status()
     assert "rebuild" not in str(report["remedies"] + report["reasons"])
+    for command in (("member", "rebuild", "n1"), ("restart",)):
+        assert "snapshot save" in operator.covey(*command, "--yes", code=3)
     operator.follow(report["remedies"][0])
     operator.follow(re.search(r"`(covey restore .*?)`", str(report))[1])
     operator.wait_until_healthy()

@@ -97,6 +97,10 @@ def test_a_migration_notices_changes_of_the_adopted_unit(testbed, adopted):
         fleet.wait_status_healthy()
         return fleet.operate("migrate", "--to", "covey", "--dry-run", status=status)
 
+    sh(host, f"mount --bind {ETCD_DATA}/member/wal {ETCD_DATA}/member/wal")
+    assert f"member/wal on {host.name} is a mount point" in fleet.adopt(status=3)
+    sh(host, f"umount --lazy {ETCD_DATA}/member/wal")
+
     listeners = f"https://127.0.0.1:2379,https://127.0.0.2:2379,https://{host.address}:2379"
     assert re.search(r"set clientListen: .*127\.0\.0\.2", plan_with(f"ETCD_LISTEN_CLIENT_URLS={listeners}\n", 3))
     fleet.operate("migrate", "--to", "covey", "--dry-run", "--skip-inspection")
@@ -141,6 +145,15 @@ def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
     for command in (("migrate", "--to", "covey"), ("member", "rebuild", shared.name, "--yes")):
         assert "also has postgres" in fleet.operate(*command, status=3)
     sh(shared, f"rmdir {ETCD_DATA}/postgres")
+    sh(shared, "chgrp etcd /var/lib; chmod 750 /var/lib")
+    assert "chmod a+x /var/lib" in fleet.operate("migrate", "--to", "covey", status=3)
+    sh(shared, "chgrp root /var/lib; chmod 755 /var/lib")
+    # The agent follows no link that etcd's user could change.
+    for name in ("wal", "snap"):
+        sh(shared, f"cd {ETCD_DATA}; mv member/{name} member.{name}; ln -s ../member.{name} member/{name}")
+        refusal = fleet.operate("migrate", "--to", "covey", status=3)
+        assert f"member/{name}" in refusal and "symbolic link" in refusal
+        sh(shared, f"cd {ETCD_DATA}; rm member/{name}; mv member.{name} member/{name}")
 
     # Patroni and kube-apiserver often have such units.
     applications = install_application("BindsTo")

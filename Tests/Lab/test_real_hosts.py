@@ -141,7 +141,7 @@ def test_directories_that_were_made_with_umask_077(site):
     site.edit("storage: {", "storage: {dataDir: /srv/disk/covey/main, ")
     sh(site.hosts[0], "chmod 750 /opt")
     output = site.run("covey apply", status=3)
-    assert "may not enter /srv/disk," in output and "may not enter /opt," in output, output
+    assert all(f"may not enter {path}," in output for path in ("/srv/disk", "/srv/disk/covey", "/opt")), output
     sh(site.hosts[0], "chmod a+x /opt")
     site.edit("dataDir: /srv/disk/covey/main, ", "")
     site.run("covey apply")
@@ -174,6 +174,25 @@ def test_hardening_that_would_stop_the_next_start_is_reported(site):
     sh(host, "usermod --append --groups software covey")
     site.wait_until_healthy()
     site.run("covey restart kv2")
+    site.expect_intact()
+
+
+@pytest.mark.parametrize("log", ["/var/lib/covey/main/member/wal", "/srv/log/wal"], ids=["default", "separate"])
+def test_a_mount_at_the_log_prevents_a_rebuild_and_a_restore(site, log):
+    site.describe()
+    if log.startswith("/srv"):
+        site.edit("storage: {", f"storage: {{walDir: {log}, ")
+    site.create()
+    host = site.hosts[1]
+    site.run(f"covey ctl snapshot save monday.db --endpoints=https://{host.address}:2379")
+    sh(host, f"mount --bind {log} {log}")
+    site.wait_for_status("[disk.nested-mount] kv2")
+    for command in ("member rebuild kv2", "restore monday.db"):
+        assert f"{log} is a mount point" in site.run(f"covey {command} --yes", status=3)
+    sh(host, f"systemctl stop {UNIT}; umount {log}")
+    if log.startswith("/srv"):
+        sh(host, "rm " + re.search(r"or delete (\S+\.conf)", site.wait_for_status("[disk.unmounted]"))[1])
+    sh(host, f"systemctl daemon-reload; systemctl start {UNIT}")
     site.expect_intact()
 
 
@@ -236,6 +255,10 @@ def test_a_spare_that_cannot_enter_its_log_directory_costs_no_member(site):
     site.create()
     assert "may not enter /srv/wal," in site.run("covey member replace kv1 kv4 --yes", status=3)
     sh(site.extra, "chmod a+x /srv/wal")
+    # Covey opens no directory that may have other files.
+    assert "may not enter /srv/wal/covey," in site.run("covey member replace kv1 kv4 --yes", status=3)
+    assert sh(site.extra, "stat -c %a /srv/wal/covey").strip() == "700"
+    sh(site.extra, "chmod a+x /srv/wal/covey")
     site.run("covey member replace kv1 kv4 --yes")
 
 

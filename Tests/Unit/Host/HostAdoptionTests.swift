@@ -2,6 +2,7 @@
 
 import AgentProtocol
 import Glibc
+import Inventory
 import JSON
 import Linux
 import TestSupport
@@ -83,12 +84,45 @@ import Testing
         let (path, etcd, covey): (String, UInt32, UInt32) = (directory + "/var/lib/etcd", 4710, 4711)
         if isShared { try FileSystem.makeDirectories(path + "/events") }
         _ = try LinuxDisk().setOwnerRecursively(path, user: etcd, group: etcd)
+        try LinuxDisk().setMode(directory, 0o755)
+        try LinuxDisk().setMode(path, 0o700)
         host.machine.serverAccount = ServerAccount { (covey, covey) }
+        #expect(try host.adoptedUnit.takeoverProblem()?.contains("Move /var/lib/etcd/events elsewhere") == (isShared ? true : nil))
         backend.process = 0
         try render(Self.walked)
         #expect(try FileSystem.status(path).user == (isShared ? etcd : covey))
+        // As a tmpfiles.d rule does at boot.
+        try LinuxDisk().setOwner(path, user: etcd, group: etcd)
+        try LinuxDisk().setMode(path, 0o700)
+        try host.adoptedUnit.keepPackageDirectory()
+        #expect(try FileSystem.status(path).user == (isShared ? etcd : covey) && FileSystem.status(path).mode & 0o777 == 0o700)
         try render(Self.text)
         #expect(try FileSystem.status(path).user == etcd)
+    }
+
+    @Test func `the directory of Debian's package is not taken over if it is a link`() throws {
+        try FileSystem.rename(directory + "/var/lib/etcd", to: directory + "/disk")
+        try FileSystem.makeSymbolicLink(directory + "/var/lib/etcd", to: directory + "/disk")
+        #expect(try host.adoptedUnit.takeoverProblem()?.contains("is a symbolic link") == true)
+    }
+
+    @Test(arguments: ["/var/lib/etcd/wal", "/var/lib/etcd/default/wal", "/srv/shared/wal"])
+    func `no advice takes the parent of the log from an adopted etcd`(_ log: String) throws {
+        for path in [log, "/srv/shared/other"] { try FileSystem.makeDirectories(directory + path) }
+        let text = Self.text.replacing("storage: {", with: "storage: {walDir: \(log), ")
+        try host.begin(text, membership: .active(text))
+        try render(text)
+        host.machine.serverAccount = ServerAccount { (4711, 4711) }
+        let problem = try MemberFiles.problem(withParentOfLog: #require(host.machine.inventory), host.machine)
+        #expect(problem?.contains("covey migrate --to covey") == (log.hasPrefix("/srv") ? true : nil), "\(problem ?? "")")
+    }
+
+    @Test func `the data directory beside the log is no obstacle to a rebuild`() throws {
+        for name in ["data", "wal"] { try FileSystem.makeDirectories("\(directory)/srv/etcd/\(name)") }
+        let text = Self.text.replacing("dataDir: /var/lib/etcd/default", with: "dataDir: /srv/etcd/data, walDir: /srv/etcd/wal")
+        let inventory = try InventoryDocument(parsing: text, name: "cluster.yaml").inventory
+        host.machine.serverAccount = ServerAccount { (4711, 4711) }
+        #expect(try MemberFiles.problem(withParentOfLog: inventory, host.machine) == nil)
     }
 
     @Test func `a fenced unit gets an unsatisfiable start condition, which unfencing removes`() throws {

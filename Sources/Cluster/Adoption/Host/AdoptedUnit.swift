@@ -58,7 +58,7 @@ package struct AdoptedUnit {
 
     private var ownerRecord: String { machine.paths.records + "/unit-owner" }
 
-    private var dataDirectories: [String] {
+    var dataDirectories: [String] {
         let inventory = machine.inventory
         return [machine.paths.data(inventory)] + (inventory?.walDirectory.map { [machine.paths.root + $0] } ?? [])
     }
@@ -74,17 +74,36 @@ package struct AdoptedUnit {
         }
     }
 
-    /// Why Covey's server cannot be given the data directory, which is then closed to all others; nil if it can.
+    /// Why Covey's server cannot take over the adopted member's data; nil if it can.
     func takeoverProblem() throws(AgentError) -> String? {
         guard try name != nil else { return nil }
         let directories = dataDirectories
         let others = try machine.perform { try machine.disk.namesIfExists(in: directories[0]) }.filter { name in
-            !["member", "lost+found", "quarantine", "."].contains(where: name.hasPrefix)
+            !["member", "lost+found", "quarantine", "."].contains(where: name.hasPrefix) && !name.contains(".quarantine-")
                 && !directories.contains { MountTable.isPath($0, within: "\(directories[0])/\(name)") }
         }
-        guard let other = others.min() else { return nil }
-        return "\(machine.displayPath(directories[0])) on \(machine.name) also has \(other), but Covey's server gets that directory to "
-            + "itself. Move everything but `member` elsewhere, or give etcd a directory of its own and adopt it again"
+        if let other = others.min() {
+            return "\(machine.displayPath(directories[0])) on \(machine.name) also has \(other), but Covey's server gets that directory to "
+                + "itself. Move that elsewhere, or give etcd a directory of its own and adopt it again"
+        }
+        for log in directories.dropFirst() {
+            let names = try machine.perform { try machine.disk.namesIfExists(in: log) }
+            let isOwn = { (name: String) in name == "lost+found" || [".wal", ".tmp", ".broken"].contains(where: name.hasSuffix) }
+            guard let other = names.filter({ !isOwn($0) }).min() else { continue }
+            return "\(machine.displayPath(log)) on \(machine.name) also has \(other), which is no part of the log. Move it elsewhere"
+        }
+        if let package = PackageDirectory(machine, data: directories[0]), try package.isLink {
+            return "\(machine.displayPath(package.path)) on \(machine.name) is a symbolic link, but Covey's server needs to own that "
+                + "directory. Use a bind mount instead"
+        }
+        if let package = PackageDirectory(machine, data: directories[0]), package.path != directories[0],
+            let other = try package.otherDirectory()
+        {
+            return
+                "Covey's server needs to own \(machine.displayPath(package.path)) on \(machine.name), because each upgrade of etcd's "
+                + "package closes it to others. Move \(machine.displayPath(other)) elsewhere"
+        }
+        return nil
     }
 
     /// The member is down, and its data is about to be changed by the server's user. Whose it was is written down first.
@@ -99,10 +118,13 @@ package struct AdoptedUnit {
                 try machine.disk.write(Array("\(status.user) \(status.group)".utf8), to: ownerRecord, mode: 0o600)
             }
         }
-        for place in dataDirectories where try machine.exists(place) {
-            try machine.makeParentTraversable(of: place)
-            try chownRecursively(place, owner.user, owner.group)
-        }
+        for place in dataDirectories where try machine.exists(place) { try chownRecursively(place, owner.user, owner.group) }
+        try PackageDirectory(machine, data: dataDirectories[0])?.give(to: owner.user)
+    }
+
+    /// The former etcd's installation may take its directory back, as a tmpfiles.d rule does at each boot.
+    package func keepPackageDirectory() throws(AgentError) {
+        guard try name == nil, try machine.exists(ownerRecord), let owner = machine.serverOwner else { return }
         try PackageDirectory(machine, data: dataDirectories[0])?.give(to: owner.user)
     }
 

@@ -9,25 +9,36 @@ struct PackageDirectory {
     private let machine: Machine
     private let data: String
 
-    /// Nil unless the member's data is in that directory.
+    /// Nil unless the member's data is in that directory, or is that directory.
     init?(_ machine: Machine, data: String) {
         guard MountTable.isPath(data, within: machine.paths.root + AdoptionDraft.packageDirectory) else { return nil }
         self.machine = machine
         self.data = data
     }
 
-    private var path: String { machine.paths.root + AdoptionDraft.packageDirectory }
+    var path: String { machine.paths.root + AdoptionDraft.packageDirectory }
 
-    /// Gives it to the user that runs the member, unless it has other data too, whose user would then be locked out.
-    func give(to user: UInt32) throws(AgentError) {
+    /// The agent would no longer follow a link that it had given to another user.
+    var isLink: Bool { get throws(AgentError) { try machine.perform { try !machine.disk.linkTarget(path).isEmpty } } }
+
+    /// A directory in it that is not the member's. Its user would be locked out if Covey's server got the package's directory.
+    func otherDirectory() throws(AgentError) -> String? {
         let own = [data, machine.paths.separateLog(machine.inventory), path + "/lost+found"].compactMap(\.self)
-        try machine.perform {
-            guard let status = try machine.disk.statusIfExists(path), status.user != user else { return }
-            let others = try machine.disk.names(in: path).map { "\(path)/\($0)" }.filter { entry in
-                try !own.contains { MountTable.isPath($0, within: entry) } && machine.disk.statusIfExists(entry)?.isDirectory == true
+        return try machine.perform {
+            try machine.disk.namesIfExists(in: path).sorted().map { "\(path)/\($0)" }.first { entry in
+                try !entry.contains(".quarantine-") && !own.contains { MountTable.isPath($0, within: entry) }
+                    && machine.disk.statusIfExists(entry)?.isDirectory == true
             }
-            if others.isEmpty { try machine.disk.setOwner(path, user: user, group: status.group) }
         }
+    }
+
+    var canBeGiven: Bool { get throws(AgentError) { try isLink ? false : otherDirectory() == nil } }
+
+    /// Gives it to the user that runs the member, unless it is shared. It stays closed to all others.
+    func give(to user: UInt32) throws(AgentError) {
+        guard let status = try machine.perform({ try machine.disk.statusIfExists(path) }), status.user != user, try canBeGiven
+        else { return }
+        try machine.perform { try machine.disk.setOwner(path, user: user, group: status.group) }
     }
 
     /// Nil if the package is gone, including its script.

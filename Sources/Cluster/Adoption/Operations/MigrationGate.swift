@@ -29,14 +29,14 @@ package struct MigrationGate {
             throw OperationError(.refused, text: "ENGINE: \(obstacle)")
         }
         if !isFailedTrial { try checkQuota() }
-        for name in changing { try await checkSettings(on: name) }
+        for name in changing { try await checkHost(name) }
     }
 
-    private func checkSettings(on name: String) async throws(OperationError) {
+    private func checkHost(_ name: String) async throws(OperationError) {
         let request = AgentPB.DescribeRequest(engine: target.engine.name)
         do throws(OperationError) {
             let _: AgentPB.DescribeResponse = try await coordinator.agents.call(name, RPC.Agent.describe, request)
-        } catch { throw OperationError(.refused, text: "SETTINGS: \(error.text)") }
+        } catch { throw OperationError(.refused, text: "HOSTS: \(error.text)") }
     }
 
     private func versionObstacle(for names: [String], isFailedTrial: Bool) async throws(OperationError) -> String? {

@@ -99,7 +99,9 @@ package enum AgentSubcommands {
                 instance,
                 Option("uid", .text, "Refuse if the host belongs to another cluster than the one with this UID."),
                 Option(
-                    "abandon-member", .bool, "For a host that missed its member's removal: stop its server, and leave its data in place."),
+                    "abandon-member", .bool,
+                    "For a host that missed its member's removal: stop its server, unless that was adopted, and keep its data."
+                ),
             ])
     ) { typed in
         withAgent(typed) { paths in

@@ -81,6 +81,7 @@ package final class ManagedHost {
         acceptor.retryStoring()
         refreshRecord()
         if let record = machine.knownRecord { machine.fileErrors.reporting { try system.writeDerivedFiles(record) } }
+        machine.fileErrors.reporting { try adoptedUnit.keepPackageDirectory() }
         stopRetiredServer()
     }
 

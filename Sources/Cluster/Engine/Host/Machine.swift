@@ -145,13 +145,14 @@ package final class Machine {
         try chownToServer(path, runningAs: account)
     }
 
-    /// etcd's packages close the directory above the data. Search permission does not reveal its entries.
+    /// Only for a parent that is Covey's own, because search permission exposes the files whose names can be guessed.
     func makeParentTraversable(of path: String) throws(AgentError) {
-        guard serverAccount != nil else { return }
+        guard let serverAccount else { return }
         try perform {
             let parent = FileSystem.parent(of: path)
-            let mode = try disk.status(parent).mode
-            if mode & 0o001 == 0 { try disk.setMode(parent, mode & 0o7777 | 0o011) }
+            let status = try disk.status(parent)
+            guard status.mode & 0o001 == 0, status.user != serverOwner?.user, try !serverAccount.hasFurtherAccess(parent) else { return }
+            try disk.setMode(parent, status.mode & 0o7777 | 0o011)
         }
     }
 }

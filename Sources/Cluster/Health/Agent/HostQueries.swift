@@ -20,8 +20,16 @@ enum DescribeQuery: AgentQuery {
         }
         let diskSpeed: DiskSpeedTest.Outcome? = if let directory { await agent.diskSpeedTest.run(in: directory) } else { nil }
         return try await agent.run { host throws(AgentError) in
-            if !request.engine.isEmpty { try host.files.checkSettings(forEngine: request.engine) }
+            if !request.engine.isEmpty { try host.files.checkConversion(to: request.engine) }
             var response = try host.checks.describe(request, diskSpeed: diskSpeed)
+            if request.triesStart, !request.cluster.isEmpty {
+                do throws(AgentError) { try host.files.checkNewMember() } catch {
+                    // A member that runs is not affected.
+                    let verdict: AgentPB.Check.Verdict = try host.machine.unit().mainProcess > 0 ? .warn : .fail
+                    let evidence = "no new or migrated member could start: \(error.message)"
+                    response.checks.append(AgentPB.Check(name: "server.settings", verdict: verdict, evidence: evidence))
+                }
+            }
             if !request.cluster.isEmpty, let count = host.measurements.replacedLibraries {
                 response.checks.append(host.checks.libraries(count))
             }

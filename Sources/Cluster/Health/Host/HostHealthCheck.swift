@@ -17,6 +17,7 @@ enum HostHealthCheckRegistry {
         ReadOnlyDiskCheck.self, DiskSpaceCheck.self, MissingDataCheck.self, StoreDamageCheck.self, DataOwnerCheck.self,
         FencedMemberCheck.self, PathAccessCheck.self, PortCheck.self, CrashLoopCheck.self, UnitOverrideCheck.self, InstallationCheck.self,
         BackupWorkerCheck.self, BackupHealthCheck.self, CAExpiryCheck.self, AgentIdentityCheck.self, DescriptorCheck.self,
+        NestedMountCheck.self,
     ]
 }
 

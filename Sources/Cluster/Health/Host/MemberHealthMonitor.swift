@@ -81,7 +81,10 @@ package final class MemberHealthMonitor {
     /// A host without a member endangers nothing, but it cannot get one.
     private func findingsOfSpare(_ unmounted: AgentPB.Check?) -> [AgentPB.Check] {
         let installation = machine.fileErrors.reporting(else: nil) { try InstallationCheck.evaluate(machine)?.check }
-        return [unmounted, installation].compactMap(\.self).map { AgentPB.Check(name: $0.name, verdict: .warn, evidence: $0.evidence) }
+        let nested = machine.fileErrors.reporting(else: nil) { try NestedMountCheck.evaluate(machine)?.check }
+        return [unmounted, installation, nested].compactMap(\.self).map {
+            AgentPB.Check(name: $0.name, verdict: .warn, evidence: $0.evidence)
+        }
     }
 
     /// A server's last message is read only when it does not run as it should, because this means reading the journal.

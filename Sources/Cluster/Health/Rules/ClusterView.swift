@@ -123,7 +123,7 @@ package struct ClusterView: Sendable {
 
     /// Refuses hosts that could not start a server. Overrides are only suspects, so they do not prevent a new member.
     package func checkCanStartServer(on hosts: [String]) throws(Refusal) {
-        try checkStartObstacles(on: hosts, among: [.missingMount])
+        try checkStartObstacles(on: hosts, among: [.missingMount, .nestedMount])
         try checkStartObstacles(on: hosts.filter { agents[$0]?.has(.portInUse) == true })
         guard let host = hosts.first(where: { agents[$0]?.isInstallationIncomplete == true }) else { return }
         throw Refusal("HOSTS", "\(host) lacks a part of Covey's installation", "To restore it", .enroll(host: host))
@@ -154,6 +154,8 @@ package struct ClusterView: Sendable {
         guard let name = membersOfOtherEngine(than: inventory).first(where: hosts.contains), let engine = agents[name]?.engine else {
             return
         }
+        // The files may have been replaced under servers that still run.
+        try checkMembersAreObservable()
         let what = "the data on \(name) was written by engine \(engine), but the inventory specifies \(inventory.engine.name)"
         let migration = Remedy.migrate(engine: inventory.engine.name)
         if ledger?.isMigrating == true {
@@ -171,9 +173,10 @@ package struct ClusterView: Sendable {
         throw Refusal("ENGINE", what, "No migration was started, so the host is at fault", .rebuild(host: name), .evict(host: name))
     }
 
-    /// Refuses if most voters run, but have new IDs, or do not let their agents log in. They may well be serving.
+    /// Refuses if most voters run, but have new IDs, have lost their files, or do not let their agents log in. They may well be serving.
     package func checkMembersAreObservable() throws(Refusal) {
         if let refusal = replacedCluster { throw refusal }
+        if let lastCopy { throw Refusal("DATA", "no host has its member's data on disk", lastCopy.text, lastCopy.remedies[0]) }
         guard let ledger, ledger.voters.isMajority({ members[$0.name]?.isLoginRefused == true }) else { return }
         throw Refusal("AUTH", "authentication is on, and the agents cannot log in to their members", MemberView.loginAdvice(ledger.cluster))
     }

@@ -38,7 +38,8 @@ package struct FindingCode: Sendable, Hashable {
         case .restarts: self.init(problem.rawValue, .serverState)
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .renewal, .caExpiry, .waiting:
             self.init(problem.rawValue)
-        case .backupRival, .backupKey, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity, .webhook:
+        case .backupRival, .backupKey, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity, .webhook,
+            .nestedMount:
             self.init(problem.rawValue)
         }
     }

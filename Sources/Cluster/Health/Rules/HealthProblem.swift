@@ -9,6 +9,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
     case disk = "disk.full"
     case readOnlyDisk = "disk.read-only"
     case missingMount = "disk.unmounted"
+    case nestedMount = "disk.nested-mount"
     case data = "data.gone"
     case damagedData = "data.damaged"
     case foreignData = "data.owner"
@@ -60,7 +61,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .disk, .data, .damagedData, .foreignData, .oldData, .unreadableFile, .restarts, .installation, .backups, .expiredCertificate:
             .fail
         case .readOnlyDisk, .missingMount, .unitOverride, .closedPath, .portInUse, .descriptors: .fail
-        case .backup, .backupTarget, .backupDamage, .backupRival, .growth, .healingBlocked, .caExpiry, .renewal: .warn
+        case .backup, .backupTarget, .backupDamage, .backupRival, .growth, .healingBlocked, .caExpiry, .renewal, .nestedMount: .warn
         case .backupKey, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity, .webhook: .warn
         case .backupsAreGood, .waiting: .pass
         }
@@ -74,7 +75,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .restarts, .descriptors: !isHealthy
         case .backups, .backup, .backupTarget, .backupDamage, .backupsAreGood, .growth, .healingBlocked, .caExpiry, .waiting: false
         case .renewal, .expiredCertificate, .backupWorker, .backupOverride, .backupCredentials, .spaceExhausted, .agentIdentity: false
-        case .backupRival, .backupKey, .webhook: false
+        case .backupRival, .backupKey, .webhook, .nestedMount: false
         }
     }
 
@@ -91,7 +92,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .missingMount: .mountDisks(host: host)
         case .data, .damagedData, .foreignData, .oldData: .rebuild(host: host)
         case .restarts, .backupsAreGood, .backupRival, .backupKey, .growth, .spaceExhausted, .healingBlocked, .caExpiry, .waiting: nil
-        case .webhook, .closedPath: nil
+        case .webhook, .closedPath, .nestedMount: nil
         case .backups, .backup, .backupTarget, .backupDamage: .backUpNow
         case .backupWorker: .restartServer(host: host, unit: "covey-backup@\(cluster)")
         case .descriptors: .restartServer(host: host, unit: "covey-server@\(cluster)")
@@ -110,6 +111,7 @@ package enum HealthProblem: String, Sendable, CaseIterable {
         case .disk: "one of its disks is full"
         case .readOnlyDisk: "one of its file systems is read-only"
         case .missingMount: "the file system of its data is not mounted"
+        case .nestedMount: "a mount point inside its data prevents a restore or a rebuild"
         case .data: "its data is gone"
         case .damagedData: "parts of its data are damaged"
         case .foreignData: "its data belongs to another member"

@@ -130,6 +130,13 @@ package struct FilePermissionCheck {
         return [machine.paths.data(inventory) + "/member", inventory?.walDirectory.map { machine.paths.root + $0 }].compactMap { $0 }
     }
 
+    /// The agent follows no link that a server's user could change, so it could neither convert such data nor start a server on it.
+    func firstLinkInData() throws -> String? {
+        let member = machine.paths.data(machine.renderedInventory) + "/member"
+        let paths = try dataDirectories().flatMap { directory in try pathsUnder(directory).filter { $0 != directory } }
+        return try ([member] + paths).first { try !machine.disk.linkTarget($0).isEmpty }
+    }
+
     private func firstForeignOwnedPath(_ owner: (user: UInt32, group: UInt32), _ directory: String) throws -> String? {
         try pathsUnder(directory).first { try isForeign($0, owner.user) }
     }

@@ -1,5 +1,6 @@
 // Renders the files from which this host's member is started, from the inventory, the membership and the host's local settings.
 
+import Advice
 import Compatibility
 import Inventory
 import JSON
@@ -88,6 +89,9 @@ package struct MemberFiles {
         guard try machine.perform({ try DataMounts(machine).problem(inventory) }) == nil else { return }
         if let log = machine.paths.separateLog(inventory), inventory.adoptedUnit(of: machine.name) == nil { try checkCanMove(log) }
         let data = machine.paths.data(inventory)
+        if inventory.adoptedUnit(of: machine.name) == nil, try AdoptedUnit(machine).name == nil, let owner = machine.serverOwner {
+            try PackageDirectory(machine, data: data)?.give(to: owner.user)
+        }
         let isOwn = !machine.paths.hasDefaultData(inventory) || machine.backend.name == "processes"
         let watermarkDirectories = machine.backend.name == "processes" ? [machine.paths.ackWatermarkDirectory] : []
         let all = (isOwn ? [data] : []) + watermarkDirectories + (inventory.walDirectory.map { [machine.paths.root + $0] } ?? [])
@@ -98,7 +102,6 @@ package struct MemberFiles {
             try machine.perform { () throws(SystemError) in try machine.disk.makeDirectories(directory, mode: 0o755) }
             try machine.perform { try machine.disk.setMode(directory, 0o700) }
             try machine.chownToServer(directory)
-            try machine.makeParentTraversable(of: directory)
         }
         if let parent = inventory.parentOfEtcdLog, inventory.adoptedUnit(of: machine.name) == nil,
             MemberData(machine).read().state == .absent
@@ -108,23 +111,30 @@ package struct MemberFiles {
             }
             try machine.chownToServer(machine.paths.root + parent)
         }
-        if inventory.adoptedUnit(of: machine.name) == nil, try AdoptedUnit(machine).name == nil, let owner = machine.serverOwner {
-            try PackageDirectory(machine, data: data)?.give(to: owner.user)
-        }
-        // systemd creates the default directory, but not the access to a new disk that is mounted above it.
-        if !isOwn, try machine.exists(FileSystem.parent(of: data)) { try machine.makeParentTraversable(of: data) }
+        // A new disk may be mounted at Covey's own directory. The agent opens no other above the data, because it may have other files.
+        let standard = machine.paths.data(nil)
+        if try machine.exists(FileSystem.parent(of: standard)) { try machine.makeParentTraversable(of: standard) }
     }
 
-    /// The server's user is given that directory only if nothing else is in it.
+    /// The server's user is given that directory only if it has nothing but the member's files.
     static func problem(withParentOfLog inventory: Inventory, _ machine: Machine) throws(AgentError) -> String? {
         guard let parent = inventory.parentOfEtcdLog, let own = inventory.walDirectory?.split(separator: "/").last else { return nil }
         let path = machine.paths.root + parent
+        let data = machine.paths.data(inventory)
+        // These change their owner with the data.
+        if path == data { return nil }
+        if let package = PackageDirectory(machine, data: data), package.path == path, try package.canBeGiven { return nil }
         let names = try machine.perform { try machine.disk.namesIfExists(in: path) }
-        guard let other = names.first(where: { !$0.hasPrefix(own) && $0 != "lost+found" }),
+        guard let other = names.first(where: { !$0.hasPrefix(own) && $0 != "lost+found" && "\(path)/\($0)" != data }),
             let server = machine.serverOwner, try machine.perform({ try machine.disk.status(path).user }) != server.user
         else { return nil }
-        return
-            "etcd must write to \(parent) to create its log, but that also has \(other.reported). To allow it, run: chown covey \(parent)"
+        let cause = "etcd must write to \(parent) to create its log, but that also has \(other.reported)"
+        // An adopted etcd may need it, and the system's directories stay root's.
+        guard try AdoptedUnit(machine).name == nil, !["/", "/mnt", "/opt", "/srv", "/var", "/var/lib"].contains(parent) else {
+            return "\(cause). Covey's own server does not need that: \(Remedy.migrate(engine: "covey")). If this member is broken, remove "
+                + "it before, and add it afterwards: \(Remedy.remove(hosts: [machine.name]))"
+        }
+        return "\(cause). To allow it, run: chown covey \(parent)"
     }
 
     /// The quarantine and recoveries rename the directory of a separate log.
@@ -133,7 +143,7 @@ package struct MemberFiles {
             try machine.disk.exists(log) && machine.disk.status(log).device != machine.disk.status(FileSystem.parent(of: log)).device
         }
         guard isMountPoint else { return }
-        throw AgentError(.refused, "\(log) on \(machine.name) is a mount point; set spec.storage.walDir to a directory below it")
+        throw AgentError(.refused, "\(log) on \(machine.name) is a mount point; mount that disk one level higher")
     }
 
     /// Written beside the rendered files, for `covey status` on the host.
@@ -154,14 +164,13 @@ package struct MemberFiles {
     package func checkSettings(_ inventory: Inventory, _ files: [RenderedFile], forNextStart: Bool = false) throws(AgentError) {
         // An adopted unit does not use the overrides, which may be meant for a migration.
         guard inventory.adoptedUnit(of: machine.name) == nil else { return }
-        var text = files.first { $0.path.hasSuffix("/server.yaml") }?.text
+        let text = files.first { $0.path.hasSuffix("/server.yaml") }?.text
         if inventory.engine.binary != nil {
             let overrides = try machine.perform { try LocalOverride.all(on: machine) }
             if overrides.isEmpty { return }
             try checkEtcdReads(overrides, inventory, forNextStart: forNextStart)
-            // Otherwise, Covey's parser is as strict about types as etcd's.
-            text = text.map(ServerSettings.withoutEtcdOnlySections)
         }
+        // Covey's parser is as strict about types as etcd's.
         guard let text, let reason = machine.validateConfiguration(Array(text.utf8)) else { return }
         throw AgentError(
             .refused,
@@ -169,13 +178,57 @@ package struct MemberFiles {
                 + "\(machine.paths.localSettingsDirectory) on that host")
     }
 
-    /// Renders the files for another engine, and writes nothing.
-    package func checkSettings(forEngine engine: String) throws(AgentError) {
+    /// Throws if the member could not start after a conversion to this engine. It changes nothing.
+    package func checkConversion(to engine: String) throws(AgentError) {
         guard let record = try machine.record(), let ledger = record.membership else {
             throw AgentError(.refused, "\(machine.name) has no record of \(machine.cluster)")
         }
-        if engine == "covey", let problem = try AdoptedUnit(machine).takeoverProblem() { throw AgentError(.refused, problem) }
-        let inventory = try machine.perform { try record.inventory.withEngine(engine).inventory }
+        if let link = try machine.perform({ try FilePermissionCheck(machine).firstLinkInData() }) {
+            throw AgentError(.refused, "\(machine.displayPath(link)) on \(machine.name) is a symbolic link. Put the files there")
+        }
+        if let log = machine.paths.separateLog(machine.inventory) { try checkCanMove(log) }
+        // No server is started on such data, not even the one that runs now.
+        if case let data = MemberData(machine).read(), data.state == .unknown {
+            throw AgentError(.refused, "the agent on \(machine.name) cannot read the member's data: \(data.reason)")
+        }
+        if engine == "covey" { try checkTakeover() }
+        try checkNextStart(under: try machine.perform { try record.inventory.withEngine(engine).inventory }, ledger)
+    }
+
+    /// Throws if a new member could not start under Covey's unit. It changes nothing.
+    package func checkNewMember() throws(AgentError) {
+        _ = try machine.perform { try LocalOverride.all(on: machine) }
+        try checkTakeover()
+        if let inventory = machine.inventory, try AdoptedUnit(machine).name != nil,
+            let problem = try Self.problem(withParentOfLog: inventory, machine)
+        {
+            throw AgentError(.refused, problem)
+        }
+        guard let record = try machine.record(), var ledger = record.activeMembership,
+            let me = record.inventory.inventory.hosts.first(where: { $0.name == machine.name })
+        else { return }
+        if ledger.member(named: me.name) == nil { ledger.members.append(Ledger.Member(name: me.name, peerURL: me.peerURL)) }
+        try checkNextStart(under: try machine.perform { try record.inventory.withoutAdoptedUnits(on: [me.name]).inventory }, ledger)
+    }
+
+    /// Covey opens no directory above an adopted member's data, because it may have other files.
+    private func checkTakeover() throws(AgentError) {
+        let unit = AdoptedUnit(machine)
+        guard try unit.name != nil else { return }
+        if let problem = try unit.takeoverProblem() { throw AgentError(.refused, problem) }
+        let given = PackageDirectory(machine, data: unit.dataDirectories[0])?.path
+        let closed = try machine.perform {
+            let targets = try unit.dataDirectories.map(DataMounts(machine).resolved)
+            return try FilePermissionCheck(machine).closedDirectories(above: unit.dataDirectories + targets)
+        }
+        guard let first = closed.first(where: { $0 != given }).map(machine.displayPath) else { return }
+        throw AgentError(
+            .refused,
+            "the user covey may not enter \(first) on \(machine.name), which has the member's data. Allow that with an ACL, or for all "
+                + "users with: chmod a+x \(first)")
+    }
+
+    private func checkNextStart(under inventory: Inventory, _ ledger: Ledger) throws(AgentError) {
         try checkSettings(inventory, try rendered(inventory, machine.entry(in: inventory), ledger, forNextStart: true), forNextStart: true)
     }
 
@@ -225,18 +278,20 @@ package struct MemberFiles {
 }
 
 extension LocalOverride {
+    static func all(on machine: Machine) throws(Refusal) -> [LocalOverride] { try all(machine.paths, on: machine.disk) }
+
     /// In the order of the files' names; the last value counts.
-    static func all(on machine: Machine) throws(Refusal) -> [LocalOverride] {
-        let directory = machine.paths.localSettingsDirectory
+    package static func all(_ paths: ClusterPaths, on disk: any Disk) throws(Refusal) -> [LocalOverride] {
+        let directory = paths.localSettingsDirectory
         var all: [LocalOverride] = []
         let names: [String]
-        do throws(SystemError) { names = try machine.disk.namesIfExists(in: directory) } catch {
+        do throws(SystemError) { names = try disk.namesIfExists(in: directory) } catch {
             throw Refusal(description: "\(error)")
         }
         for name in names where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
             let path = "\(directory)/\(name)"
             let bytes: [UInt8]
-            do throws(SystemError) { bytes = try machine.disk.read(path) } catch { throw Refusal(description: "\(error)") }
+            do throws(SystemError) { bytes = try disk.read(path) } catch { throw Refusal(description: "\(error)") }
             let root: YAMLNode?
             do throws(YAMLError) { root = try YAMLNode.parse(bytes)?.asEtcdReadsIt } catch {
                 throw Refusal(description: "\(path):\(error.line): \(error.problem)")

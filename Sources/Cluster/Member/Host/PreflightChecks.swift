@@ -73,14 +73,10 @@ package struct PreflightChecks {
         if machine.inventory?.engine == .covey, let warning = try PackageDirectory(machine, data: data)?.purgeWarning() {
             checks.append(warning)
         }
-        if let inventory = machine.inventory, let problem = try MemberFiles.problem(withParentOfLog: inventory, machine) {
+        if let inventory = machine.inventory, inventory.adoptedUnit(of: machine.name) == nil,
+            let problem = try MemberFiles.problem(withParentOfLog: inventory, machine)
+        {
             checks.append(check("data.log", request.triesStart ? .fail : .warn, problem))
-        }
-        if request.triesStart {
-            if let problem = try AdoptedUnit(machine).takeoverProblem() { checks.append(check("data.shared", .fail, problem)) }
-            do throws(LocalOverride.Refusal) { _ = try LocalOverride.all(on: machine) } catch {
-                checks.append(check("server.settings", .fail, error.description))
-            }
         }
         // The other checks name their causes more precisely. A slow disk does not prevent a start.
         if request.triesStart, !checks.contains(where: { $0.verdict == .fail && $0.name != "disk.fdatasync" }) {
@@ -276,18 +272,20 @@ package struct PreflightChecks {
         }
     }
 
-    /// The agent opens the parent of the data to the server's user. The other directories may hold other things, and are left alone.
+    /// The agent opens only Covey's own directory, and takes over that of etcd's package. Others may hold other things.
     private func closedDirectories(above directories: [String]) -> [AgentPB.Check] {
-        // A health check watches the directories of a member that runs.
-        guard machine.serverOwner != nil, !isInUse(directories[0]) else { return [] }
+        // An etcd that runs under its own unit has another user.
+        let isCoveys = machine.knownRecord?.activeMembership != nil && machine.inventory?.adoptedUnit(of: machine.name) == nil
+        guard machine.serverOwner != nil, isCoveys || !isInUse(directories[0]) else { return [] }
         if case let shared = machine.paths.root + "/var/lib/covey", directories.contains(shared) {
             let advice = "use a directory in it, such as the default, \(shared)/\(machine.cluster)"
             return [check("data.access", .fail, "\(shared) has other files of Covey, and stays root's: \(advice)")]
         }
-        let parents = directories.map { FileSystem.parent(of: $0) }
-        do throws(SystemError) {
+        do {
+            let package = try PackageDirectory(machine, data: directories[0]).flatMap { try $0.canBeGiven ? $0.path : nil }
+            let opened = [machine.paths.root + "/var/lib/covey", package]
             let closed = try FilePermissionCheck(machine).closedDirectories(above: directories + [machine.paths.versions + "/release"])
-            return closed.filter { !parents.contains($0) }.map {
+            return closed.filter { !opened.contains($0) }.map {
                 check("data.access", .fail, "the server's user may not enter \($0), which has its files")
             }
         } catch { return [check("data.access", .fail, "\(error)")] }

@@ -208,6 +208,7 @@ package struct DisasterRecovery: EmergencyProcedure {
                 "ENGINE", "the hosts are set up for engine \(engine), but the inventory specifies \(inventory.engine.name)",
                 "Set engine: \(engine), or fetch the inventory that is in effect. Migrate afterwards", .pull)
         }
+        try coordinator.checking { try view.checkStartObstacles(on: view.agents.keys.sorted(), among: [.nestedMount]) }
         try await coordinator.checkCanStartMembers(on: [spec.host], inventory, onlyAddresses: true)
         try await SafetyChecker(coordinator).compareHosts([spec.host], inventory)
     }

@@ -45,14 +45,14 @@ extension Coordinator {
             [agents] host -> [(String, AgentPB.Check)] in
             let request = AgentPB.DescribeRequest(host, of: inventory)
             let response: AgentPB.DescribeResponse = try await agents.call(host.name, RPC.Agent.describe, request, seconds: 60)
-            return response.checks.filter { $0.verdict == .fail }.map { (host.name, $0) }
+            return response.checks.filter { $0.verdict == .fail || $0.name == "server.settings" }.map { (host.name, $0) }
         }.joined()
         // A server that cannot bind would be restarted until the other process ends, and then take its port.
         let ports = failures.filter { $1.name.hasPrefix("port.") }.map { host, check in
             "\(host) cannot listen on port \(check.name.dropFirst(5)) of \(check.evidence)".reported
         }
         let obstacles = [
-            "listen.address", "releases.exec", "data.link", "data.access", "data.sandbox", "data.log", "data.shared", "server.settings",
+            "listen.address", "releases.exec", "data.link", "data.access", "data.sandbox", "data.log", "server.settings",
             "unit.start",
             HealthProblem.missingMount.rawValue,
         ]

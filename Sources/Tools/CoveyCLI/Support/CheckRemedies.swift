@@ -25,7 +25,7 @@ struct CheckRemedies {
             "if it belongs to this cluster, \(Remedy.apply) adds the record; if no server uses it and it is not needed: "
                 + "mv \(data) \(data).old"
         case "data.link": "remove the link, and mount the disk there or set spec.storage.dataDir to the link's target"
-        case "data.access": "run chmod a+x on that directory, which does not reveal its entries"
+        case "data.access": "let the user covey enter that directory with an ACL, or all users with chmod a+x"
         case "peers.source": "never boot a clone of a member's machine where it can reach this host"
         case "data.sandbox": "replace the link with a bind mount, or use a path below /var/lib, /srv or /mnt"
         case "unit.start":
@@ -33,7 +33,7 @@ struct CheckRemedies {
         case "releases.exec": "server binaries are run from there: mount -o remount,exec that file system, and correct /etc/fstab"
         case "listen.address": "correct it in \(file.path), or if the host is behind NAT, set spec.network.listen: 0.0.0.0"
         case "data.package": AdoptionDraft.purgeAdvice
-        case "server.settings": "correct that file on \(host)"
+        case "server.settings": "correct that on \(host)"
         case "systemd.bus": "the agent must reach systemd over the system bus"
         case "engine.binary": "apt install etcd-server, or set spec.server.binary to another binary"
         case "member.libraries": Remedy.restart(host: host).command(file: file.path)
