@@ -110,6 +110,13 @@ def test_a_migration_notices_changes_of_the_adopted_unit(testbed, adopted):
     fleet.operate("migrate", "--to", "covey", "--dry-run")
     assert "also has --max-wals" in plan_with(f"ETCD_PEER_TRUSTED_CA_FILE={ETCD_CONFIG}/moved.crt\nETCD_MAX_WALS=7\n", 0)
 
+    refusal = plan_with(f"ETCD_PEER_TRUSTED_CA_FILE={ETCD_CONFIG}/moved.crt\nETCD_TLS_MIN_VERSION=TLS1.3\n", 3)
+    path, line = re.search(r"Add this line to (\S+) on that host: (.*)", refusal).groups()
+    host.run(["install", "-D", "-m", "644", "/dev/stdin", path], input=line + "\n")
+    fleet.operate("migrate", "--to", "covey", "--dry-run")
+    host.run(["rm", path])
+    plan_with(f"ETCD_PEER_TRUSTED_CA_FILE={ETCD_CONFIG}/moved.crt\n", 0)
+
 
 @under_load
 @pytest.mark.qualify("drills-etcd")

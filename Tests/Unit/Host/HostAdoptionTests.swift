@@ -180,5 +180,10 @@ import Testing
                 "name": "kv1", "listen-client-urls": "https://a:1", "client-transport-security.cert-file": "/a",
                 "client-transport-security.client-cert-auth": "true",
             ])
+        let merged = "Client-Transport-Security: &tls\n  Client-Cert-Auth: true\npeer-transport-security:\n  <<: *tls\n"
+        #expect(
+            try HostAdoptionSubcommand.settings(Array(merged.utf8)) == [
+                "client-transport-security.client-cert-auth": "true", "peer-transport-security.client-cert-auth": "true",
+            ])
     }
 }

@@ -48,7 +48,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
 
     @Test func `Debian's service yields an equivalent inventory`() throws {
         let draft = AdoptionDraft("main", Self.three)
-        #expect(draft.refusals == [] && draft.unknown == [] && draft.remarks == [])
+        #expect(draft.refusals == [] && draft.remarks == [])
         let inventory = try parsed(draft.text)
         #expect(inventory.voters.map(\.unit) == ["etcd.service", "etcd.service", "etcd.service"])
         #expect(inventory.adoptedUnit(of: "kv2") == "etcd.service")
@@ -125,6 +125,12 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(process.settings == ["name": "file", "cert-file": "/a", "peer-cert-file": "/b"])
     }
 
+    @Test func `a file's keys count as they do for etcd`() {
+        let file = ["client-cert-auth": "true", "clienttlsinfo.crlfile": "/revoked", "socket-options.reuse-port": "true"]
+        let process = EtcdProcess(binary: "/usr/local/bin/etcd", arguments: ["--config-file=/etc/etcd.yml"], file: file)
+        #expect(process.settings == ["client-crl-file": "/revoked", "socket-reuse-port": "true"])
+    }
+
     @Test func `flags override variables, in every flag syntax`() {
         let process = EtcdProcess(
             binary: "/opt/etcd", arguments: ["--name", "flag", "--client-cert-auth", "-data-dir=/data"],
@@ -187,12 +193,14 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
                 let isSecurity = ["_CERT_FILE", "_KEY_FILE", "_CA_FILE", "_CERT_AUTH"].contains { line.contains($0) }
                 return isSecurity && (isPeer ? peers : clients) == "http"
             }
+            process.environment = process.environment.map { $0.replacing("https:", with: "\(clients):") }
+            process.environment.append("ETCD_LISTEN_PEER_URLS=\(peers)://\(address):2380")
             return AdoptionDraft.Member(
                 name: "kv\(number)", peerURLs: ["\(peers)://\(address):2380"], clientURLs: ["\(clients)://\(address):2379"],
                 process: process)
         }
         let draft = AdoptionDraft("main", members)
-        #expect(draft.refusals == [] && draft.unknown == [] && draft.text.contains("{mode: none}  # not encrypted in the adopted cluster"))
+        #expect(draft.refusals == [] && draft.text.contains("{mode: none}  # not encrypted in the adopted cluster"))
         let inventory = try parsed(draft.text)
         #expect(inventory.voters.map(\.peerURL) == members.map { $0.peerURLs[0] })
         #expect(inventory.voters.map(\.clientURL) == members.map { $0.clientURLs[0] })
@@ -270,16 +278,59 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(!draft.remarks.contains { $0.hasPrefix("kv1 also has") })
     }
 
+    @Test func `a directory may end with a slash`() {
+        var members = Self.three
+        for index in members.indices { members[index].process?.arguments = ["--data-dir=/srv/etcd/"] }
+        let draft = AdoptionDraft("main", members)
+        #expect(draft.refusals == [] && draft.text.contains("/srv/etcd") && !draft.text.contains("/srv/etcd/"))
+    }
+
     @Test func `a separate port for HTTP is refused`() {
         var members = Self.three
         members[0].process?.arguments = ["--listen-client-http-urls=https://10.0.0.1:2382"]
         #expect(AdoptionDraft("main", members).refusals.map { $0.hasPrefix("kv1 has --listen-client-http-urls") } == [true])
     }
 
+    @Test(arguments: [
+        ("peer-cert-allowed-cn", "a,b", #"["a", "b"]"#), ("auth-token", "jwt,ttl=1m", #""jwt,ttl=1m""#), ("auth-token", "", #""""#),
+    ])
+    func `a restriction of access needs an override first`(_ flag: String, _ value: String, _ yaml: String) {
+        var members = Self.three
+        members[0].process?.arguments = ["--\(flag)=\(value)"]
+        #expect(AdoptionDraft("main", members).refusals.map { $0.hasSuffix("\(flag): \(yaml)") } == [true])
+        members[0].overrides = [flag]
+        let draft = AdoptionDraft("main", members)
+        #expect(draft.refusals == [] && draft.remarks == [])
+    }
+
+    @Test func `no client loses its endpoint`() {
+        var members = Self.three
+        members[0].process?.arguments = ["--listen-client-urls=http://127.0.0.1:2379,https://10.0.0.1:2379"]
+        members[1].clientURLs += ["https://192.168.0.2:2379"]
+        members[2].clientURLs += ["https://127.0.0.1:2379"]
+        let starts = AdoptionDraft("main", members).refusals.map { $0.prefix(19) }
+        #expect(starts.sorted() == ["kv1 also listens on", "kv2 also advertises"])
+    }
+
+    @Test func `no port is opened wider than it was`() throws {
+        var process = Self.debian("kv1", "10.0.0.1")
+        process.arguments = ["--listen-client-urls=http://10.0.0.1:2379"]
+        var draft = AdoptionDraft("main", [Self.member("kv1", "10.0.0.1", process, scheme: "http")])
+        #expect(try parsed(draft.text).hosts[0].peerListen == ["127.0.0.1"])
+        draft.compare(with: try parsed(draft.text.replacing("peerListen", with: "clientListen: [0.0.0.0], peerListen")), at: "f")
+        #expect(draft.refusals == [#"f does not describe kv1 as it runs: set clientListen: ["10.0.0.1"] for that host"#])
+    }
+
+    @Test func `a retention whose effect depends on etcd's version is refused`() {
+        var member = Self.three[0]
+        member.process?.file = ["auto-compaction-retention": "1"]
+        #expect(AdoptionDraft("main", [member]).refusals.contains { $0.contains("has no auto-compaction-mode") })
+    }
+
     @Test func `a flag that an inventory cannot express is reported`() {
         var members = Self.three
-        members[0].process?.arguments = ["--cipher-suites=TLS_AES_128_GCM_SHA256"]
+        members[0].process?.arguments = ["--max-wals=7"]
         let draft = AdoptionDraft("main", members)
-        #expect(draft.refusals == [] && draft.remarks.first?.hasPrefix("kv1 also has --cipher-suites.") == true, "\(draft.remarks)")
+        #expect(draft.refusals == [] && draft.remarks.first?.hasPrefix("kv1 also has --max-wals.") == true, "\(draft.remarks)")
     }
 }

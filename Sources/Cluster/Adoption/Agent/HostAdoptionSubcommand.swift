@@ -46,8 +46,14 @@ struct HostAdoptionSubcommand {
         let found = try servers(input)
         return .object([
             .init("processes", .array(found.accepted.map(\.process.json))), .init("rejected", .array(found.rejected.map { .string($0) })),
-            .init("links", .object(try links(input))),
+            .init("links", .object(try links(input))), .init("overrides", .array(try overrides(input).map { .string($0) })),
         ])
+    }
+
+    /// The flags that the host's overrides set.
+    private func overrides(_ input: JSONValue) throws -> [String] {
+        guard let cluster = input["cluster"]?.string, ValidatedName(cluster) != nil else { return [] }
+        return try LocalOverride.all(directories[cluster], on: LinuxDisk()).map(\.flag)
     }
 
     /// The links that an earlier `prepare` has made. The administrator may have replaced some with files.
@@ -84,6 +90,14 @@ struct HostAdoptionSubcommand {
                 var found = try server(path)
                 // etcd has no such file.
                 found.process.isCovey = targets.contains { $0.hasSuffix("/member/lock") }
+                if let data = found.process.settings["data-dir"], directories.root.isEmpty {
+                    let member = "/" + (data.split(separator: "/") + ["member"]).joined(separator: "/")
+                    let log = found.process.settings["wal-dir"].flatMap {
+                        $0.isEmpty ? nil : "/" + $0.split(separator: "/").joined(separator: "/")
+                    }
+                    let points = try MountTable(reading: path + "/mountinfo").mounts.map(\.path)
+                    found.process.nestedMounts = points.filter { MountTable.isPath($0, within: member) || $0 == log }
+                }
                 accepted.append(found)
             } catch { rejected.append("process \(pid) listens on port \(port), but \(error)") }
         }
@@ -122,13 +136,11 @@ struct HostAdoptionSubcommand {
             found.boundUnits = try ["BoundBy", "RequisiteOf"].flatMap { try bus.dependents(of: unit, by: $0) }
         }
         guard let file = found.filePath else { return (found, user) }
-        do {
-            // Use the process's view of the file system, which may be a container's.
-            guard let readable = try user.readableFile(file, root: path + "/root") else {
-                throw Refusal(description: "the server's user cannot read \(file)")
-            }
-            found.file = try Self.settings(FileSystem.read(readable))
-        } catch { found.problem = "cannot read the etcd configuration file: \(error)" }
+        // Use the process's view of the file system, which may be a container's.
+        guard let readable = try user.readableFile(file, root: path + "/root") else {
+            throw Refusal(description: "its user cannot read its configuration file \(file)")
+        }
+        do { found.file = try Self.settings(FileSystem.read(readable)) } catch { throw Refusal(description: "\(file): \(error)") }
         return (found, user)
     }
 
@@ -146,11 +158,13 @@ struct HostAdoptionSubcommand {
     }
 
     /// The settings of a YAML file, by path: `client-transport-security.cert-file`.
-    static func settings(_ bytes: [UInt8]) throws(YAMLError) -> [String: String] { try YAMLNode.parse(bytes).map { flattened($0) } ?? [:] }
+    static func settings(_ bytes: [UInt8]) throws(YAMLError) -> [String: String] {
+        try YAMLNode.parse(bytes).map { flattened($0.asEtcdReadsIt) } ?? [:]
+    }
 
     private static func flattened(_ node: YAMLNode, below path: String = "") -> [String: String] {
         switch node.content {
-        case .scalar(let text, _): return [path: text]
+        case .scalar(let text, _): return node.scalar == .null ? [:] : [path: text]
         case .sequence(let items):
             let texts = items.compactMap { item -> String? in if case .scalar(let text, _) = item.content { text } else { nil } }
             return [path: texts.joined(separator: ",")]
@@ -197,8 +211,9 @@ struct HostAdoptionSubcommand {
 
     private func certificate(_ value: JSONValue, readableBy users: [ProcessUser]) throws -> String {
         let target = try path(value)
-        guard !["/home/", "/root/", "/tmp/", "/var/tmp/", "/run/user/"].contains(where: target.hasPrefix) else {
-            throw Refusal(description: "\(target): the agent cannot read home or temporary directories; move the file under /etc")
+        guard !["/home/", "/root/", "/tmp/", "/var/tmp/", "/run/user/", "/run/credentials/"].contains(where: target.hasPrefix) else {
+            throw Refusal(
+                description: "\(target): the agent cannot read home, temporary or credential directories; move the file under /etc")
         }
         guard !users.isEmpty else { throw Refusal(description: "no etcd server listens on the peer port; start it and try again") }
         guard try users.allSatisfy({ try $0.readableFile(target, root: directories.root) != nil }) else {

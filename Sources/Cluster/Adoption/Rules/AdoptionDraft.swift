@@ -16,6 +16,8 @@ package struct AdoptionDraft: Sendable, Equatable {
         package var process: EtcdProcess?
         /// Why the host could not be inspected.
         package var problem: String
+        /// The flags that its host's overrides set.
+        package var overrides: [String] = []
 
         package init(
             name: String, peerURLs: [String], clientURLs: [String], isLearner: Bool = false, process: EtcdProcess? = nil,
@@ -40,6 +42,8 @@ package struct AdoptionDraft: Sendable, Equatable {
             case nil: nil
             }
         }
+        /// Covey never starts such a member with other settings.
+        var isMonitoredOnly: Bool { Inventory.Host.sharedUnits.contains(unit ?? "") }
         /// The host part of the peer URL.
         var peerAddress: String { peerURLs.first.flatMap(url)?.host ?? "" }
         package var address: String { client?.host ?? peerAddress }
@@ -62,8 +66,6 @@ package struct AdoptionDraft: Sendable, Equatable {
     package private(set) var text = ""
     /// Problems that prevent adoption; empty if the cluster can be adopted.
     package private(set) var refusals: [String] = []
-    /// Facts that could not be discovered, with advice on how to supply them.
-    package private(set) var unknown: [String] = []
     /// Settings that an inventory cannot express, and that matter once Covey runs the member.
     package private(set) var remarks: [String] = []
     /// By host: the certificate file names that agents expect, mapped to the existing paths.
@@ -91,7 +93,6 @@ package struct AdoptionDraft: Sendable, Equatable {
         }
         if let name: ValidatedName = validated(cluster, "the cluster name") { text = inventory(name, ssh: ssh) }
         refusals = refusals.map(QuotedScalar.printable)
-        unknown = unknown.map(QuotedScalar.printable)
         remarks = remarks.map(QuotedScalar.printable)
     }
 
@@ -119,8 +120,10 @@ package struct AdoptionDraft: Sendable, Equatable {
                 let isMetrics = wanted.key == "metricsListen"
                 let advertised = wanted.key == "peerListen" ? listed.peerAddress : listed.address
                 let effective = isMetrics || !given.addresses.isEmpty ? given.addresses : [existing.listenAddress ?? advertised]
-                guard !Set(wanted.addresses).isSubset(of: effective) else { continue }
-                entries.append("\(wanted.key): [\(wanted.addresses.map(QuotedScalar.text).joined(separator: ", "))]")
+                // More addresses than before could expose a port.
+                let actual = isMetrics || !wanted.addresses.isEmpty ? wanted.addresses : [advertised]
+                guard isMetrics ? !Set(actual).isSubset(of: effective) : Set(actual) != Set(effective) else { continue }
+                entries.append("\(wanted.key): [\(actual.map(QuotedScalar.text).joined(separator: ", "))]")
             }
             let hasMetrics = members.contains { $0.name == host.name && $0.settings["listen-metrics-urls"]?.contains("http://") == true }
             if hasMetrics, host.metricsPort != listed.metricsPort { entries.append("metrics: \(host.metricsPort)") }
@@ -187,7 +190,6 @@ package struct AdoptionDraft: Sendable, Equatable {
             refusals.append("the settings of \(name) cannot be discovered: \(member.problem)")
             return
         }
-        if !process.problem.isEmpty { unknown.append("\(name): \(process.problem)") }
         if let unit = member.unit {
             if Inventory.Host.sharedUnits.contains(unit) {
                 remarks.append(
@@ -198,7 +200,12 @@ package struct AdoptionDraft: Sendable, Equatable {
         } else if case .other(let what) = process.supervisor {
             refusals.append("\(name) is run by \(what), not by a systemd service; create a service that starts it at boot")
         }
-        let isMonitoredOnly = Inventory.Host.sharedUnits.contains(member.unit ?? "")
+        let isMonitoredOnly = member.isMonitoredOnly
+        for mount in process.nestedMounts where !isMonitoredOnly {
+            refusals.append(
+                "\(mount.reported) on \(name) is a mount point, so the member could not be restored or rebuilt. Mount a disk at "
+                    + "--data-dir, or above a --wal-dir")
+        }
         if process.isCovey, !isMonitoredOnly { refusals.append(Self.refusal(ofCoveyOn: name)) }
         // Covey's unit takes the place of the member's own, which then stays inactive.
         for bound in process.boundUnits.map(\.reported) where !isMonitoredOnly {
@@ -221,6 +228,12 @@ package struct AdoptionDraft: Sendable, Equatable {
                 "\(member.name) advertises \(peer.host) to peers but \(clients.map(\.host).joined(separator: ", ")) to clients, which "
                     + "other hosts cannot connect to; also advertise the peer address to clients (--advertise-client-urls)"
             )
+        }
+        let lost = clients.filter { $0 != member.client && !AddressText.isLoopback($0.host) && !AddressText.isWildcard($0.host) }
+        if let url = lost.first, !member.isMonitoredOnly {
+            refusals.append(
+                "\(member.name) also advertises \(url), but Covey advertises one URL to clients. Keep only the one that they all reach in "
+                    + "--advertise-client-urls")
         }
     }
 
@@ -269,15 +282,31 @@ package struct AdoptionDraft: Sendable, Equatable {
     /// Flags that need a remark unless they have the value with which Covey starts a member.
     private static let usualValues = [
         "metrics": "basic", "enable-grpc-gateway": "true", "strict-reconfig-check": "true", "feature-gates": "InitialCorruptCheck=true",
-        "proxy": "off",
+        "proxy": "off", "auth-token": "simple", "tls-min-version": "TLS1.2", "cors": "*", "host-whitelist": "*",
     ]
 
     private mutating func noteExtraFlags(_ member: Member) {
         // A reserved flag is refused here, or has no effect once a member has data. No override may have it.
         let others = member.settings.filter {
-            !$0.value.isEmpty && !Self.known.contains($0.key) && Self.usualValues[$0.key] != $0.value
-                && !LocalOverride.isReservedForInventory("", $0.key)
+            (!$0.value.isEmpty || $0.key == "auth-token") && !Self.known.contains($0.key) && Self.usualValues[$0.key] != $0.value
+                && !LocalOverride.isReservedForInventory($0.key) && !member.overrides.contains($0.key)
         }.keys.sorted()
+        let file = "/etc/covey/\(cluster)/server.d/own.yaml"
+        for flag in others where LocalOverride.accessFlags.contains(flag) && !member.isMonitoredOnly {
+            let value = member.settings[flag] ?? ""
+            let list = "[\(value.split(separator: ",").map { QuotedScalar.text(String($0)) }.joined(separator: ", "))]"
+            refusals.append(
+                "\(member.name) has --\(flag), which decides who has access, and which a migration or a rebuild would drop. Add this line "
+                    + "to \(file) on that host: \(flag): "
+                    + (flag == "cipher-suites" || flag.contains("-allowed-") ? list : QuotedScalar.text(value)))
+        }
+        if member.process?.file != nil, member.settings["auto-compaction-mode", default: ""].isEmpty,
+            Int(member.settings["auto-compaction-retention"] ?? "") ?? 0 > 0
+        {
+            refusals.append(
+                "the configuration file of \(member.name) has no auto-compaction-mode, so etcd compacts only from 3.6 on. Add the mode "
+                    + "to compact, or delete auto-compaction-retention to keep all history; neither needs a restart")
+        }
         if member.isOn("force-new-cluster") {
             refusals.append(
                 "\(member.name) has --force-new-cluster, so its next start would REMOVE all other members. Delete the flag from its unit "
@@ -299,13 +328,9 @@ package struct AdoptionDraft: Sendable, Equatable {
                     + "from etcd: to etcd3:), delete all keys under /v2/keys, and only then remove the flag")
         }
         guard !others.isEmpty else { return }
-        let forms = others.compactMap { flag in
-            LocalOverride.sectionForm(of: flag).map { ". Write --\(flag) there as `\($0)`" }
-        }
         remarks.append(
             "\(member.name) also has \(others.map { "--" + $0 }.joined(separator: ", ")). These flags apply only under its current "
-                + "unit. Before you migrate, replace or rebuild a member, add them to /etc/covey/\(cluster)/server.d/own.yaml on each host"
-                + forms.joined()
+                + "unit. Before you migrate, replace or rebuild a member, add them to \(file) on each host"
         )
     }
 
@@ -327,7 +352,9 @@ package struct AdoptionDraft: Sendable, Equatable {
     /// One host must not be able to choose a setting for the others.
     private func majority(_ values: [String]) -> String? { values.first { value in values.isMajority { $0 == value } } }
 
-    private mutating func path(_ flag: String) -> ValidatedPath? { common(flag, true).flatMap { validated($0, "--" + flag) } }
+    private mutating func path(_ flag: String) -> ValidatedPath? {
+        common(flag, true).flatMap { validated($0.count > 1 && $0.hasSuffix("/") ? String($0.dropLast()) : $0, "--" + flag) }
+    }
 
     private mutating func parsed<Value>(_ flag: String, as kind: String, _ parse: (String) -> Value?) -> Value? {
         guard let text = common(flag) else { return nil }
@@ -371,7 +398,11 @@ package struct AdoptionDraft: Sendable, Equatable {
     }
 
     private mutating func storage() -> String {
-        let quota = number("quota-backend-bytes").flatMap { $0 > 0 ? $0 : nil } ?? 2 << 30
+        let given = number("quota-backend-bytes") ?? 0
+        if given < 0 {
+            remarks.append("the members have no quota, but an inventory needs one. Make sure that spec.storage.quota is enough")
+        }
+        let quota = given > 0 ? given : 2 << 30
         var entries = ["quota: \(SizeLiteral.format(quota))"]
         #if PLANTED_DEFECTS
             if PlantedDefect.unquotedAdoption.isPlanted, let wal = common("wal-dir", true) { return "  storage: {walDir: \(wal)}\n" }
@@ -393,7 +424,8 @@ package struct AdoptionDraft: Sendable, Equatable {
             entries.append("requestMax: \(SizeLiteral.format(most))")
         }
         if let most = number("max-txn-ops"), most != 128 { entries.append("transactionMax: \(most)") }
-        if let count = number("snapshot-count") { entries.append("snapshotEntries: \(count)") }
+        // A lower number, which the guide advises for a while, only makes etcd write more often.
+        if let count = number("snapshot-count") { entries.append("snapshotEntries: \(max(count, 1_000))") }
         let progress = duration("watch-progress-notify-interval") ?? duration("experimental-watch-progress-notify-interval")
         if let progress { entries.append("watchProgress: \(DurationText.format(progress))") }
         entries.append("autoCompaction: \(compaction())")
@@ -415,14 +447,21 @@ package struct AdoptionDraft: Sendable, Equatable {
     private mutating func listenAddresses(_ member: Member, _ kind: String, _ advertised: MemberURL?) -> [String] {
         let flag = "listen-\(kind)-urls"
         var addresses: [String] = []
-        for text in (member.settings[flag] ?? "").split(separator: ",").map(String.init) {
+        // Without the flag, etcd listens on localhost. A peer port without TLS must not become open to the network.
+        let fallback = kind == "peer" && !peersUseTLS ? "http://localhost:2380" : ""
+        for text in (member.settings[flag] ?? fallback).split(separator: ",").map(String.init) {
             guard let listener = url(text), let advertised, listener.usesTLS == advertised.usesTLS,
                 portNumber(listener) == portNumber(advertised),
                 case let address = listener.host == "localhost" ? "127.0.0.1" : listener.host, AddressText.isIP(address)
             else {
-                remarks.append(
+                let problem =
                     "\(member.name) also listens on \(text), which ends when it is migrated, rebuilt or added again. A member has one "
-                        + "\(kind) port, on IP addresses, either with or without TLS")
+                    + "\(kind) port, on IP addresses, either with or without TLS"
+                if kind == "client", !member.isMonitoredOnly {
+                    refusals.append("\(problem). Move the clients of that URL, and remove it from --\(flag)")
+                } else {
+                    remarks.append(problem)
+                }
                 continue
             }
             if !addresses.contains(address) { addresses.append(address) }

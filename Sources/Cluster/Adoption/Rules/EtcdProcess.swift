@@ -3,6 +3,7 @@
 //
 // With `--config-file`, only the file counts. Otherwise flags override `ETCD_*` variables.
 
+import Compatibility
 import JSON
 import Primitives
 
@@ -28,16 +29,16 @@ package struct EtcdProcess: Sendable, Equatable {
     package var controlGroups: [String]
     /// Whether its parent is PID 1, which makes it the main process of its service.
     package var isMain: Bool
-    /// Why some details could not be read; empty if all could.
-    package var problem = ""
     /// The units that have `BindsTo=` or `Requisite=` on its service, and cannot run without it.
     package var boundUnits: [String] = []
     /// It is Covey's server under etcd's name.
     package var isCovey = false
+    /// The mount points inside its data's directory `member`.
+    package var nestedMounts: [String] = []
 
     package init(
         binary: String, arguments: [String], environment: [String] = [], file: [String: String]? = nil, controlGroups: [String] = [],
-        isMain: Bool = true, problem: String = ""
+        isMain: Bool = true
     ) {
         self.binary = binary
         self.arguments = arguments
@@ -45,7 +46,6 @@ package struct EtcdProcess: Sendable, Equatable {
         self.file = file
         self.controlGroups = controlGroups
         self.isMain = isMain
-        self.problem = problem
     }
 
     // MARK: Settings
@@ -53,7 +53,9 @@ package struct EtcdProcess: Sendable, Equatable {
     /// The effective settings, by flag name without leading dashes.
     package var settings: [String: String] {
         if let file {
-            return Dictionary(file.map { (Self.flag($0.key), $0.value) }, uniquingKeysWith: { first, _ in first })
+            let given = file.compactMap { path, value in ConfigurationKeys.flag(at: path).map { ($0, value) } }
+            // Two paths may stand for one flag. The greater value is the one that is not empty, or that is true.
+            return Dictionary(given, uniquingKeysWith: max)
         }
         var found: [String: String] = [:]
         for line in environment {
@@ -86,19 +88,6 @@ package struct EtcdProcess: Sendable, Equatable {
             }
         }
         return found
-    }
-
-    /// `peer-transport-security.cert-file` is `--peer-cert-file`.
-    private static func flag(_ path: String) -> String {
-        let parts = path.split(separator: ".", maxSplits: 1).map(String.init)
-        guard parts.count == 2 else { return path }
-        switch parts[0] {
-        case "client-transport-security" where parts[1].hasPrefix("allowed-"): return "client-cert-" + parts[1]
-        case "peer-transport-security" where parts[1].hasPrefix("allowed-"): return "peer-cert-" + parts[1]
-        case "client-transport-security": return parts[1]
-        case "peer-transport-security": return parts[1] == "crl-file" ? "peer-crl-file" : "peer-" + parts[1]
-        default: return path
-        }
     }
 
     // MARK: Supervisor
@@ -137,8 +126,8 @@ package struct EtcdProcess: Sendable, Equatable {
             .init("binary", .string(binary)), .init("arguments", .array(arguments.map { .string($0) })),
             .init("environment", .array(environment.map { .string($0) })),
             .init("controlGroups", .array(controlGroups.map { .string($0) })), .init("isMain", .bool(isMain)),
-            .init("problem", .string(problem)),
             .init("boundUnits", .array(boundUnits.map { .string($0) })), .init("isCovey", .bool(isCovey)),
+            .init("nestedMounts", .array(nestedMounts.map { .string($0) })),
         ]
         if let file {
             members.append(.init("file", .object(file.sorted { $0.key < $1.key }.map { .init($0.key, .string($0.value)) })))
@@ -155,9 +144,9 @@ package struct EtcdProcess: Sendable, Equatable {
             Dictionary(members.map { ($0.name, $0.value.string ?? "") }, uniquingKeysWith: { first, _ in first })
         }
         self.init(
-            binary: binary, arguments: arguments, environment: environment, file: file, controlGroups: controlGroups, isMain: isMain,
-            problem: json["problem"]?.string ?? "")
+            binary: binary, arguments: arguments, environment: environment, file: file, controlGroups: controlGroups, isMain: isMain)
         boundUnits = texts("boundUnits") ?? []
         isCovey = json["isCovey"]?.bool == true
+        nestedMounts = texts("nestedMounts") ?? []
     }
 }

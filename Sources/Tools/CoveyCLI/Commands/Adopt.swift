@@ -198,7 +198,7 @@ private struct AdoptCommand {
                 ])
             }
             return TerminalOutput.json([
-                "inventory": .string(path), "hosts": .array(hosts), "refusals": list(draft.refusals), "unknown": list(draft.unknown),
+                "inventory": .string(path), "hosts": .array(hosts), "refusals": list(draft.refusals),
                 "remarks": list(draft.remarks),
             ])
         }
@@ -211,7 +211,7 @@ private struct AdoptCommand {
                 : [host.name, host.clientURL, host.unit ?? "?", "enroll an agent; the member is not touched"]
         }
         TerminalOutput.data(TextTable.text([["HOST", "ENDPOINT", "RUN BY", "ACTION"]] + rows))
-        for (mark, lines) in [("!", draft.refusals), ("?", draft.unknown), ("-", draft.remarks)] {
+        for (mark, lines) in [("!", draft.refusals), ("-", draft.remarks)] {
             TerminalOutput.data(lines.map { "\(mark) \($0)\n" }.joined())
         }
     }

@@ -85,7 +85,7 @@ private enum AdoptedUnitComparison {
                 text: "the members' certificates have moved since the adoption:\n" + Set(moved).sorted().map { "  \($0)\n" }.joined()
                     + "Repeat the adoption with its original arguments: \(Remedy.adopt)")
         }
-        return draft.unknown + draft.remarks
+        return draft.remarks
     }
 }
 

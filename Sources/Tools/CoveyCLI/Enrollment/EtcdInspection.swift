@@ -22,6 +22,7 @@ struct EtcdInspection {
             let request = JSONValue.object([.init("peerPort", .number(port)), .init("cluster", .string(cluster))])
             let response = try ssh.run(name: name, address: address, ["adopt", "inspect"], request)
             for link in response["links"]?.members ?? [] { links[link.name] = link.value.string }
+            self.member.overrides = (response["overrides"]?.array ?? []).compactMap(\.string)
             // Members may share a host and a port on different addresses. etcd's default name is "default".
             let processes = (response["processes"]?.array ?? []).compactMap { EtcdProcess($0) }
                 .filter { ($0.settings["name"] ?? "default") == member.name }
