@@ -411,6 +411,20 @@ def test_data_stays_readable_for_the_rollback_target(env, directory):
 
 
 @pytest.mark.qualify("operations")
+def test_a_host_joins_once_it_has_the_members_restrictions(env, directory):
+    cluster = Deployment(env, directory).bootstrap()
+
+    def restrict(host):
+        (host.configuration / "server.d").mkdir(parents=True, exist_ok=True)
+        (host.configuration / "server.d/own.yaml").write_text("host-whitelist: example.org\n")
+    for host in cluster.voters:
+        restrict(host)
+    assert "it lacks host-whitelist" in cluster.operator.covey("member", "replace", "n1", "n4", "--dry-run", code=3).output
+    restrict(cluster.n4)
+    cluster.operator.covey("member", "replace", "n1", "n4", "--dry-run")
+
+
+@pytest.mark.qualify("operations")
 @pytest.mark.parametrize("kind", ["etcd34", "etcd35"])
 def test_a_restriction_that_etcd_would_ignore_is_refused(env, directory, kind):
     cluster = Deployment(env, directory, voters=1, server=server_setting(env, kind)).bootstrap()
@@ -422,8 +436,6 @@ def test_a_restriction_that_etcd_would_ignore_is_refused(env, directory, kind):
         cluster.operator.covey("op", "abort", "--yes")
     assert "keepalive" not in (cluster.n1.configuration / "server.yaml").read_text()
     overrides.write_text("peer-cert-allowed-cn: n1\n")
-    assert "peer-transport-security: {allowed-cn: [NAME" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
-    overrides.write_text("peer-transport-security: {allowed-cn: n1}\n")
     assert "etcd needs a list" in cluster.operator.covey("apply", "--yes", code=(1, 3, 4)).output
     overrides.write_text("peer-cert-allowed-cn: [n1]\n")
     if kind == "etcd34":

@@ -1,7 +1,8 @@
 import AgentProtocol
 import Inventory
-import Rules
 import Testing
+
+@testable import Rules
 
 @Suite struct MaintenanceTests {
     private let replacement = Replacement(old: "kv3", new: "kv4")
@@ -92,6 +93,17 @@ import Testing
         #expect(try verifier.verify(signed).signed.handovers.count == 1)
         signed.handovers[0].signatures.removeLast()
         #expect(throws: RecordError.self) { try verifier.verify(signed) }
+    }
+
+    @Test func `no host joins without a restriction that most members have`() throws {
+        var view = try Fixture.view(of: record)
+        view.agents["kv1"]?.accessOverrides = ["peer-cert-allowed-cn"]
+        #expect(view.canJoin("kv4"))
+        view.agents["kv2"]?.accessOverrides = ["peer-cert-allowed-cn"]
+        #expect(!view.canJoin("kv4"))
+        #expect(throws: Refusal.self) { try AccessOverrides.check(joining: ["kv4"], view) }
+        view.agents["kv4"]?.accessOverrides = ["peer-cert-allowed-cn"]
+        #expect(view.canJoin("kv4"))
     }
 
     @Test func `the spare in the emptiest zone is chosen`() throws {

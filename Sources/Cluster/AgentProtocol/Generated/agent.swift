@@ -2516,6 +2516,7 @@ package enum AgentPB {
         package var differences: [AgentPB.HostDifference] = []
         package var localSettings: [String] = []
         package var file: AgentPB.InventoryFileState? = nil
+        package var accessOverrides: [String] = []
         package var certificates: [AgentPB.CertificateState] = []
         package var agentCertificate: AgentPB.CertificateState? = nil
         package var intermediates: [AgentPB.CertificateState] = []
@@ -2548,11 +2549,12 @@ package enum AgentPB {
             diskFree: UInt64 = 0, diskSize: UInt64 = 0, syncTime: UInt64 = 0, elections: AgentPB.ElectionHistory? = nil,
             laggingVoters: [AgentPB.LaggingVoter] = [], problems: [AgentPB.Check] = [], inventoryDigest: String = "",
             configurationDigest: String = "", needsRestart: Bool = false, differences: [AgentPB.HostDifference] = [],
-            localSettings: [String] = [], file: AgentPB.InventoryFileState? = nil, certificates: [AgentPB.CertificateState] = [],
-            agentCertificate: AgentPB.CertificateState? = nil, intermediates: [AgentPB.CertificateState] = [], renewal: String = "",
-            isRenewalFailing: Bool = false, clientTrustDigests: [String] = [], peerTrustDigests: [String] = [],
-            releases: [AgentPB.ReleaseState] = [], activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false,
-            isRecordDamaged: Bool = false, hearsCoordinator: Bool = false, unreachableAgents: [String] = [], hasJustStarted: Bool = false,
+            localSettings: [String] = [], file: AgentPB.InventoryFileState? = nil, accessOverrides: [String] = [],
+            certificates: [AgentPB.CertificateState] = [], agentCertificate: AgentPB.CertificateState? = nil,
+            intermediates: [AgentPB.CertificateState] = [], renewal: String = "", isRenewalFailing: Bool = false,
+            clientTrustDigests: [String] = [], peerTrustDigests: [String] = [], releases: [AgentPB.ReleaseState] = [],
+            activeRelease: String = "", runningRelease: String = "", needsMove: Bool = false, isRecordDamaged: Bool = false,
+            hearsCoordinator: Bool = false, unreachableAgents: [String] = [], hasJustStarted: Bool = false,
             unreachableClientPorts: [String] = [], unreachablePeerPorts: [String] = [], auditCount: UInt64 = 0, auditHead: String = "",
             auditDamage: String = "", targetRecords: [AgentPB.SignedRecord] = [], isBehindNat: Bool = false,
             predatesRevocation: Bool = false
@@ -2582,6 +2584,7 @@ package enum AgentPB {
             self.differences = differences
             self.localSettings = localSettings
             self.file = file
+            self.accessOverrides = accessOverrides
             self.certificates = certificates
             self.agentCertificate = agentCertificate
             self.intermediates = intermediates
@@ -2635,6 +2638,7 @@ package enum AgentPB {
                 case 23: try reader.read(&differences)
                 case 24: try reader.read(&localSettings)
                 case 25: try reader.read(&file)
+                case 26: try reader.read(&accessOverrides)
                 case 30: try reader.read(&certificates)
                 case 31: try reader.read(&agentCertificate)
                 case 32: try reader.read(&intermediates)
@@ -2687,6 +2691,7 @@ package enum AgentPB {
             writer.field(32, intermediates)
             writer.field(31, agentCertificate)
             writer.field(30, certificates)
+            writer.field(26, accessOverrides)
             writer.field(25, file)
             writer.field(24, localSettings)
             writer.field(23, differences)
@@ -2742,6 +2747,7 @@ package enum AgentPB {
                 FieldDescriptor(23, "differences", .message({ AgentPB.HostDifference.descriptor }), .repeated),
                 FieldDescriptor(24, "local_settings", .string, .repeated),
                 FieldDescriptor(25, "file", .message({ AgentPB.InventoryFileState.descriptor }), .explicit),
+                FieldDescriptor(26, "access_overrides", .string, .repeated),
                 FieldDescriptor(30, "certificates", .message({ AgentPB.CertificateState.descriptor }), .repeated),
                 FieldDescriptor(31, "agent_certificate", .message({ AgentPB.CertificateState.descriptor }), .explicit),
                 FieldDescriptor(32, "intermediates", .message({ AgentPB.CertificateState.descriptor }), .repeated),

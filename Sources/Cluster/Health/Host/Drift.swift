@@ -34,6 +34,8 @@ package struct Drift {
 
     /// Compares only a member that has been started. Before that, nothing here is in its final state.
     func compare(with inventory: Inventory?, _ seen: inout AgentPB.ObserveResponse) {
+        // A host needs these before it joins. Those that cannot be read count as missing.
+        seen.accessOverrides = ((try? LocalOverride.all(on: machine)) ?? []).map(\.flag).filter(LocalOverride.accessFlags.contains)
         guard let unit = seen.unit, let ledger = machine.knownRecord?.membership, ledger.member(named: machine.name) != nil, let inventory,
             let me = inventory.hosts.first(where: { $0.name == machine.name })
         else { return }

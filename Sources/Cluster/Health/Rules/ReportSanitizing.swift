@@ -3,6 +3,7 @@
 
 import Advice
 import AgentProtocol
+import Inventory
 
 extension Int64 {
     /// Limited to 0...2^48, which exceeds any real size, count or time in seconds.
@@ -69,6 +70,7 @@ extension AgentPB.ObserveResponse {
         copy.unreachablePeerPorts = unreachablePeerPorts.map(\.reported)
         copy.targetRecords = Array(targetRecords.prefix(8))
         copy.localSettings = localSettings.map(\.reported)
+        copy.accessOverrides = LocalOverride.accessFlags.filter(accessOverrides.contains)
         copy.certificates = certificates.map(\.sanitized)
         copy.intermediates = intermediates.map(\.sanitized)
         copy.agentCertificate = agentCertificate?.sanitized

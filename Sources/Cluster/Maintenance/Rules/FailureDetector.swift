@@ -93,6 +93,7 @@ extension ClusterView {
         }
         if agent.isRenewalFailing, ledger?.member(named: host) == nil { return "it cannot obtain certificates" }
         if inventory.adoptedUnit(of: host) != nil { return "its adopted unit cannot be configured" }
+        if let problem = AccessOverrides.problem(on: host, self) { return problem }
         if inventory.artifact.file != nil, record?.release == nil, !hasCurrentRelease(host) {
             return "only an operator can upload spec.server.artifact.file"
         }

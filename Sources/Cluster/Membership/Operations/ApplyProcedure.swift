@@ -258,7 +258,10 @@ package final class ApplyProcedure: Procedure {
                 "! \(release.manifest.directoryName) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }
         try coordinator.checking { try view.checkCanStartServer(on: plan.joining) }
-        if plan.kind == .change { try await coordinator.checkCanStartMembers(on: plan.joining, target.inventory) }
+        if plan.kind == .change {
+            try coordinator.checking { try AccessOverrides.check(joining: plan.joining, view) }
+            try await coordinator.checkCanStartMembers(on: plan.joining, target.inventory)
+        }
         if !isResuming, !plan.moving.isEmpty, !options.overrides.checks.contains(SafetyCheck.certificates.rawValue) {
             try await coordinator.checkCanMove(plan.moving, target.inventory, view)
         }
