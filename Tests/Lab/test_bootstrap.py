@@ -8,6 +8,7 @@ import pytest
 from drills.cluster import AGENT_STATE, NAME, UNIT
 from drills.fleet import MEMBERSHIP_FILE, Command
 from drills.suites import FLEET, UPSTREAM, runs_on
+from harness.agents import Credentials
 from harness.checks import expect
 from systemdlab.processes import LabError, run, until
 
@@ -101,7 +102,9 @@ def test_a_bootstrap_that_lost_a_host_is_aborted(testbed):
         expect(len(testbed.tokens) == 1, f"the hosts have different tokens: {testbed.tokens}")
         # Two of three members run and have a leader. A client admitted now would write data that is about to be quarantined.
         leader = fleet.leader(others)
-        expect("rejected" == try_ordinary_client(testbed, leader), f"{leader.name} accepts clients during the bootstrap")
+        # Covey would remember a certificate of its own making, and warn of its endpoints in the drills that follow.
+        client = Credentials.at(fleet.state / "pki/client-ca").issue(fleet.directory / "ordinary", "/CN=ordinary")
+        expect("rejected" == try_client(testbed, leader, client), f"{leader.name} accepts clients during the bootstrap")
         lost.power_loss(lose_unsynced=True, silent=False)
         output = fleet.operate("op", "abort", status=3)
         expect("QUARANTINES" in output and "--yes" in output, f"the abort does not ask for confirmation:\n{output}")
@@ -115,12 +118,16 @@ def test_a_bootstrap_that_lost_a_host_is_aborted(testbed):
 
 
 def try_ordinary_client(testbed, host):
+    path = testbed.cluster.directory / "kubernetes"
+    testbed.cluster.operate("kubeadm", "--output-dir", path, "--skip-check")
+    return try_client(testbed, host, Credentials.at(path / "apiserver-etcd-client"))
+
+
+def try_client(testbed, host, client):
     """Connects as an ordinary client with a valid certificate. Returns "served", "denied" if it is not a user, or "rejected" if the
     journal shows that its connection was rejected."""
-    fleet = testbed.cluster
-    path, since = fleet.directory / "kubernetes", time.time()
-    fleet.operate("kubeadm", "--output-dir", path, "--skip-check")
-    flags = [f"--cacert={path}/ca.crt", f"--cert={path}/apiserver-etcd-client.crt", f"--key={path}/apiserver-etcd-client.key"]
+    fleet, since = testbed.cluster, time.time()
+    flags = [f"--cacert={fleet.client_ca}", f"--cert={client.certificate}", f"--key={client.key}"]
     args = [fleet.binary, "ctl", f"--endpoints=https://{host.address}:2379", "--dial-timeout=2s", "--command-timeout=3s", *flags]
     try:
         testbed.lab.operator([*args, "get", "--consistency=s", "first"], timeout=30)
