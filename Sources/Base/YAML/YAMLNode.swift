@@ -71,21 +71,23 @@ package struct YAMLNode: Sendable {
     }
 
     /// The tree as etcd reads its configuration file: `<<` merges other mappings, keys match in any case, and the last value counts.
-    /// Whole numbers become decimal digits.
-    package var asEtcdReadsIt: YAMLNode {
+    /// Whole numbers become decimal digits. A key in two spellings is refused, because etcd mixes their values.
+    package func asEtcdReadsIt() throws(YAMLError) -> YAMLNode {
         if case .scalar(let text, plain: true) = content, let number = YAMLNode.wholeNumber(text) {
             return YAMLNode(.scalar(String(number), plain: true), line: line, column: column)
         }
         guard case .mapping(let entries) = content else { return self }
         var all: [(key: YAMLNode, value: YAMLNode)] = []
-        var places: [String: Int] = [:]
+        var seen: [String: (spelling: String, place: Int)] = [:]
         for (key, value) in entries.flatMap(YAMLNode.merged) {
             guard case .scalar(let name, let plain) = key.content else { continue }
-            let entry = (YAMLNode(.scalar(name.lowercased(), plain: plain), line: key.line, column: key.column), value.asEtcdReadsIt)
-            if let place = places[name.lowercased()] {
+            let lowercase = YAMLNode(.scalar(name.lowercased(), plain: plain), line: key.line, column: key.column)
+            let entry = (lowercase, try value.asEtcdReadsIt())
+            if let (spelling, place) = seen[name.lowercased()] {
+                guard spelling == name else { throw YAMLError(line: key.line, problem: "\(name) repeats \(spelling); keep one of them") }
                 all[place] = entry
             } else {
-                places[name.lowercased()] = all.count
+                seen[name.lowercased()] = (name, all.count)
                 all.append(entry)
             }
         }

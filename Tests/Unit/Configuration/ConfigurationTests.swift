@@ -403,7 +403,7 @@ private func notices(_ outcome: ServerCommandLine.ParseResult) -> [ServerCommand
 
     @Test func `a file may merge mappings, and write keys and numbers as etcd allows`() throws {
         let file = """
-            x-base: &base {Trusted-CA-File: ca.pem, cert-file: base.pem}
+            x-base: &base {trusted-ca-file: ca.pem, cert-file: base.pem}
             x-other: &other {trusted-ca-file: other.pem, client-cert-auth: true}
             client-transport-security: {<<: [*base, *other], cert-file: c.pem, key-file: c.key}
             Name: upper
@@ -423,6 +423,20 @@ private func notices(_ outcome: ServerCommandLine.ParseResult) -> [ServerCommand
         let file = "ClientTLSInfo: {CRLFile: c.crl}\nPeerTLSInfo: {CRLFile: p.crl, AllowedCN: member}\n"
         let it = try #require(configuration(["--config-file=x"], file: file))
         #expect(it.clientTLS.crlFile == "c.crl" && it.peerTLS.crlFile == "p.crl" && it.peerTLS.allowedCommonNames == ["member"])
+    }
+
+    @Test(arguments: [
+        ("peer-transport-security: {allowed-cn: [a]}\nPeer-Transport-Security: {auto-tls: true}", "keep one of them"),
+        ("PeerTLSInfo: {AllowedCN: a}\npeer-transport-security: {allowed-cn: [b]}", "contradicts another key"),
+        ("peer-transport-security: {allowed-cn: ['a,b']}", "has a comma"), ("PeerTLSInfo: {AllowedCN: 'a,b'}", "has a comma"),
+    ])
+    func `a restriction that could be read in two ways is refused`(file: String, reason: String) {
+        #expect(ServerCommand.refusal(ofFile: Array(file.utf8))?.contains(reason) == true)
+    }
+
+    @Test func `an empty list undoes no restriction`() {
+        let file = "PeerTLSInfo: {AllowedCN: a}\npeer-transport-security: {allowed-cn: []}"
+        #expect(configuration(["--config-file=x"], file: file)?.peerTLS.allowedCommonNames == ["a"])
     }
 
     @Test func `a flag that belongs in a section means nothing at the top level`() throws {

@@ -159,7 +159,7 @@ struct HostAdoptionSubcommand {
 
     /// The settings of a YAML file, by path: `client-transport-security.cert-file`.
     static func settings(_ bytes: [UInt8]) throws(YAMLError) -> [String: String] {
-        try YAMLNode.parse(bytes).map { flattened($0.asEtcdReadsIt) } ?? [:]
+        try (YAMLNode.parse(bytes)?.asEtcdReadsIt()).map { flattened($0) } ?? [:]
     }
 
     private static func flattened(_ node: YAMLNode, below path: String = "") -> [String: String] {

@@ -25,7 +25,7 @@ struct ConfigurationFile {
 
     static func load(_ bytes: [UInt8]) throws(Failure) -> (values: OptionValues, unknownKeys: [String]) {
         let root: YAMLNode?
-        do throws(YAMLError) { root = try YAMLNode.parse(bytes)?.asEtcdReadsIt } catch {
+        do throws(YAMLError) { root = try YAMLNode.parse(bytes)?.asEtcdReadsIt() } catch {
             throw .logged("error converting YAML to JSON: \(error)")
         }
         var file = ConfigurationFile()
@@ -53,7 +53,12 @@ struct ConfigurationFile {
                 try read(value, section: path)
             } else if let option = flag.flatMap(values.option), !ServerOptions.ignored.contains(option.name) {
                 let isSecurity = section?.hasSuffix("-security") == true
+                let earlier = values.isSet(option.name) ? values[option.name] : nil
                 try set(option, value, field: (isSecurity ? "securityConfig." : "configYAML.") + path, listAllowed: isSecurity)
+                // Which key counts depends on etcd's release.
+                if let earlier, earlier != values[option.name] {
+                    throw .logged("\(path) (line \(key.line)) contradicts another key for --\(option.name); keep one of them")
+                }
             } else {
                 let usual = ConfigurationKeys.path(of: path)
                 unknownKeys.append("\(path) (line \(key.line)\(usual == path ? "" : "; its place is \(usual)"))")
@@ -75,13 +80,16 @@ struct ConfigurationFile {
             var texts: [String] = []
             for item in items {
                 guard case .text(let text)? = item.scalar else { throw mismatch(item, field: field, type: "string") }
-                texts.append(text)
+                texts.append(try single(text, field))
             }
+            // An empty list of names restricts nothing, so it must not undo another key.
+            if texts.isEmpty, !isList { return }
             return try store(option, texts.joined(separator: ","), field)
         }
         if isList { throw mismatch(node, field: field, type: "[]string") }
         guard let scalar = node.scalar else { throw mismatch(node, field: field, type: goType(option)) }
         switch (option.kind, scalar) {
+        case (.text, .text(let text)) where field.contains("tlsinfo.allowed"): try store(option, single(text, field), field)
         case (.text, .text(let text)), (.list, .text(let text)): try store(option, text, field)
         case (.bool, .bool(let value)): values.set(option.name, .bool(value), from: .file)
         case (.integer, .number(let text)), (.unsigned, .number(let text)):
@@ -95,6 +103,12 @@ struct ConfigurationFile {
             values.set(option.name, .duration(nanoseconds), from: .file)
         default: throw mismatch(node, field: field, type: goType(option))
         }
+    }
+
+    /// Flags separate their items with commas, so one allowed name with a comma would admit two others.
+    private func single(_ item: String, _ field: String) throws(Failure) -> String {
+        guard item.contains(",") else { return item }
+        throw .logged("\(GoStrconv.quote(item)) in \(field) has a comma, which is not supported. For several values, use a list")
     }
 
     private mutating func store(_ option: Option, _ text: String, _ field: String) throws(Failure) {
