@@ -166,6 +166,29 @@ private func memory() -> Int {
         #expect(test.run { a.snapshotResults == [false] })
     }
 
+    /// The member may have gone back to etcd, which would install a compressed image as it is.
+    @Test func `only an uncompressed snapshot goes to the path that etcd serves`() throws {
+        let test = try TestLoop()
+        let (a, b) = (try test.member(0xa1), try test.member(0xb2))
+        let relay = try Relay(test.loop, to: b.port)
+        defer { relay.stop() }
+        var relayed = ""
+        relay.tamper = { relayed += String(decoding: $0, as: UTF8.self) }
+        a.transport.setPeer(b.id, urls: [relay.url])
+        b.transport.setPeer(a.id, urls: [a.url])
+        #expect(test.run { a.hasStreams(to: b) && b.hasStreams(to: a) })
+        a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(1))
+        #expect(test.run { a.snapshotResults == [true] })
+        #expect(relayed.contains("POST /covey/snapshot ") && !relayed.contains("POST /raft/snapshot "))
+
+        b.transport.removePeer(a.id)
+        #expect(test.run { a.transport.streamCount(to: b.id) == 0 })
+        a.transport.sendSnapshot(snapshot(a, b), database: RandomDatabase(1))
+        #expect(test.run { a.snapshotResults.count == 2 })
+        let head = try #require(relayed.split(separator: "POST /raft/snapshot ").dropFirst().first?.split(separator: "\r\n\r\n").first)
+        #expect(!head.lowercased().contains("x-covey-snapshot-encoding"))
+    }
+
     @Test func `an empty database is transferred`() throws {
         let test = try TestLoop()
         let (a, b) = try test.pair()
