@@ -55,7 +55,11 @@ struct ConvertDataStep: LongRunningStep {
 
     func finish(_ product: Bool) throws(AgentError) -> String {
         let (places, former) = (try MemberDataPaths(machine), engine == "covey" ? "etcd" : "covey")
-        return "the data is in \(engine) format; the old data is kept in \(machine.displayPath(places.data))/member.\(former)"
+        // Each conversion takes the first name that is free, so the newest copy need not have the highest number.
+        let pattern = "member.\(former)"
+        let copies = try machine.perform { try machine.disk.names(in: places.data) }.filter { $0.hasPrefix(pattern) }
+        let name = copies.count == 1 ? copies[0] : "the newest \(pattern)*"
+        return "the data is in \(engine) format; the old data is kept in \(machine.displayPath(places.data)), as \(name)"
     }
 
     func verify() throws(AgentError) {
