@@ -155,6 +155,10 @@ def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
     sh(shared, "chgrp etcd /var/lib; chmod 750 /var/lib")
     assert "chmod a+x /var/lib" in fleet.operate("migrate", "--to", "covey", status=3)
     sh(shared, "chgrp root /var/lib; chmod 755 /var/lib")
+    overrides = f"/etc/covey/{NAME}/server.d"
+    sh(shared, f"mkdir -p {overrides}; echo 'auth-token: jwt,priv-key=/etc/shadow,sign-method=HS256' > {overrides}/jwt.yaml")
+    assert "the user covey may not read it" in fleet.operate("migrate", "--to", "covey", "--dry-run", status=3)
+    sh(shared, f"rm {overrides}/jwt.yaml")
     # The agent follows no link that etcd's user could change.
     for name in ("wal", "snap"):
         sh(shared, f"cd {ETCD_DATA}; mv member/{name} member.{name}; ln -s ../member.{name} member/{name}")

@@ -117,6 +117,24 @@ import Testing
         #expect(problem?.contains("covey migrate --to covey") == (log.hasPrefix("/srv") ? true : nil), "\(problem ?? "")")
     }
 
+    @Test func `the server must be able to read the key of its tokens`() throws {
+        for path in [host.paths.localSettingsDirectory, directory + "/keys"] { try FileSystem.makeDirectories(path) }
+        let setting = "auth-token: 'jwt,priv-key=/keys/jwt,sign-method=HS256'\n"
+        try FileSystem.write(Array(setting.utf8), to: host.paths.localSettingsDirectory + "/own.yaml", mode: 0o644)
+        host.machine.serverAccount = ServerAccount { (4711, 4711) }
+        let keys = try LocalOverride.all(on: host.machine).flatMap(\.tokenKeyFiles)
+        #expect(keys == ["/keys/jwt"])
+        func obstacle() throws -> String? { try FilePermissionCheck(host.machine).obstacle(toReading: directory + keys[0]) }
+        #expect(try obstacle() == "it does not exist")
+        try FileSystem.write([1], to: directory + keys[0], mode: 0o600)
+        try LinuxDisk().setMode(directory + "/keys", 0o700)
+        #expect(try obstacle()?.hasPrefix("the user covey may not enter") == true)
+        try LinuxDisk().setMode(directory + "/keys", 0o755)
+        #expect(try obstacle() == "the user covey may not read it")
+        try LinuxDisk().setMode(directory + keys[0], 0o644)
+        #expect(try obstacle() == nil)
+    }
+
     @Test func `the data directory beside the log is no obstacle to a rebuild`() throws {
         for name in ["data", "wal"] { try FileSystem.makeDirectories("\(directory)/srv/etcd/\(name)") }
         let text = Self.text.replacing("dataDir: /var/lib/etcd/default", with: "dataDir: /srv/etcd/data, walDir: /srv/etcd/wal")

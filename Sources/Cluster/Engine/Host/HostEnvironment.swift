@@ -38,8 +38,8 @@ package struct HostEnvironment: Sendable {
 package struct ServerAccount: Sendable {
     /// Returns nil while the account cannot be found.
     let find: @Sendable () -> (user: UInt32, group: UInt32)?
-    /// Whether an ACL or a supplementary group may let it enter a directory that the mode closes.
-    let hasFurtherAccess: @Sendable (_ directory: String) throws(SystemError) -> Bool
+    /// Whether an ACL or a supplementary group may let it enter a directory, or read a file, that the mode closes.
+    let hasFurtherAccess: @Sendable (_ path: String) throws(SystemError) -> Bool
 
     package init(
         find: @escaping @Sendable () -> (user: UInt32, group: UInt32)?,

@@ -14,6 +14,13 @@ package struct LocalOverride: Sendable, Equatable {
 
     package var flag: String { ConfigurationKeys.flag(at: section.isEmpty ? key : "\(section).\(key)") ?? key }
 
+    /// The files with the keys of JSON Web Tokens, if this is `auth-token`.
+    package var tokenKeyFiles: [String] {
+        guard flag == "auth-token" else { return [] }
+        let options = yaml.split { $0 == "," || $0 == "\"" }.map { $0.split(separator: "=", maxSplits: 1) }
+        return options.filter { $0.count == 2 && ["priv-key", "pub-key"].contains($0[0]) }.map { String($0[1]) }
+    }
+
     /// Flags that decide who has access. A member must not lose one unnoticed, or lack one that the others have.
     package static let accessFlags = [
         "auth-token", "cipher-suites", "client-cert-allowed-cn", "client-cert-allowed-hostname", "cors", "host-whitelist",

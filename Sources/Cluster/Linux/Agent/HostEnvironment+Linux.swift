@@ -19,9 +19,11 @@ extension HostEnvironment {
 extension ServerAccount {
     fileprivate static let system = ServerAccount {
         SystemAccount.server
-    } hasFurtherAccess: { directory throws(SystemError) in
+    } hasFurtherAccess: { path throws(SystemError) in
         // With an ACL, the group's bits are the most that any of its entries grants.
-        guard let status = try FileSystem.statusIfExists(directory), status.mode & 0o010 != 0 else { return false }
-        return try FileSystem.hasAccessControlList(directory) || SystemAccount.serverGroups.contains(status.group)
+        guard let status = try FileSystem.statusIfExists(path), status.mode & (status.isDirectory ? 0o010 : 0o040) != 0 else {
+            return false
+        }
+        return try FileSystem.hasAccessControlList(path) || SystemAccount.serverGroups.contains(status.group)
     }
 }

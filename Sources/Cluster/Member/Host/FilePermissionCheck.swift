@@ -81,6 +81,17 @@ package struct FilePermissionCheck {
         return closed
     }
 
+    /// Why the server could not read a file that is not Covey's; nil if it can.
+    func obstacle(toReading path: String) throws(SystemError) -> String? {
+        guard let owner = machine.serverOwner else { return nil }
+        guard try machine.disk.statusIfExists(path) != nil else { return "it does not exist" }
+        if let closed = try closedDirectories(above: [path]).first(where: { path.hasPrefix($0 + "/") }) {
+            return "the user covey may not enter \(machine.displayPath(closed))"
+        }
+        if try hasAccess(owner, read: path) { return nil }
+        return try machine.serverAccount?.hasFurtherAccess(path) == true ? nil : "the user covey may not read it"
+    }
+
     /// A file or a directory, and the mode that a repair gives it.
     private struct Place {
         var path: String

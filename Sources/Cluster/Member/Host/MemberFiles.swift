@@ -230,6 +230,15 @@ package struct MemberFiles {
 
     private func checkNextStart(under inventory: Inventory, _ ledger: Ledger) throws(AgentError) {
         try checkSettings(inventory, try rendered(inventory, machine.entry(in: inventory), ledger, forNextStart: true), forNextStart: true)
+        guard inventory.adoptedUnit(of: machine.name) == nil else { return }
+        for key in try machine.perform({ try LocalOverride.all(on: machine) }).flatMap(\.tokenKeyFiles) {
+            let obstacle = try machine.perform { try FilePermissionCheck(machine).obstacle(toReading: machine.paths.root + key) }
+            guard let obstacle else { continue }
+            throw AgentError(
+                .refused,
+                "the server on \(machine.name) could not use the key \(key.reported) of auth-token: \(obstacle). Give it a copy that the "
+                    + "group covey can read")
+        }
     }
 
     /// etcd ignores unknown keys without a word, which would lift a restriction to certain certificates.
@@ -293,7 +302,7 @@ extension LocalOverride {
             let bytes: [UInt8]
             do throws(SystemError) { bytes = try disk.read(path) } catch { throw Refusal(description: "\(error)") }
             let root: YAMLNode?
-            do throws(YAMLError) { root = try YAMLNode.parse(bytes)?.asEtcdReadsIt } catch {
+            do throws(YAMLError) { root = try YAMLNode.parse(bytes)?.asEtcdReadsIt() } catch {
                 throw Refusal(description: "\(path):\(error.line): \(error.problem)")
             }
             all += try read(path, root.map { ParsedInventoryNode($0) })
