@@ -461,6 +461,33 @@ def test_crash_during_snapshot_install(scenario):
             node.kill()
 
 
+def test_a_crash_after_a_snapshot_install_keeps_the_right_voters(scenario):
+    """The database of etcd 3.5.1 lists a promoted member as a learner. Only the snapshot's message has the truth."""
+    c = scenario.cluster(1, kind="etcd351", flags={"etcd351": SHORT_LOG["etcd35"]})
+    c.promote(c.add(2, "etcd351", learner=True))
+    put_many(c.leader(), ETCD_RETAINED_ENTRIES + 500)
+    # The store may have a commit before the snapshot arrives.
+    for commit in (1, 2):
+        node = c.add(2 + commit, "covey", learner=True, start=False)
+        node.start("existing", list(c), failpoints=f"store.commit=exit@{commit}")
+        assert node.ended() == 86
+        node.start("existing")
+        c.promote(node)
+        until("all members are voters", lambda: not any(member.isLearner for member in node.call("Cluster/MemberList").members), 10)
+    assert any("restoring the store from the received" in node.log() for node in c)
+
+
+def test_a_snapshot_with_v2_keys_is_never_installed(scenario):
+    c = scenario.cluster(1, kind="etcd35", flags={"etcd35": [*SHORT_LOG["etcd35"], "--enable-v2"]})
+    subprocess.run(["curl", "--noproxy", "*", "--fail", "-XPUT", "--data", "value=1", c[1].client_url + "/v2/keys/old"], check=True)
+    put_many(c[1], ETCD_RETAINED_ENTRIES + 500)
+    node = c.add(2, "covey", learner=True)
+    for starts in (1, 2):
+        assert node.ended() != 0 and node.log().count("holds keys of the v2 API") >= starts
+        node.start("existing")
+    assert "applying snapshot" not in node.log()
+
+
 def test_join_after_peer_urls_changed(scenario):
     """All members have moved to new peer URLs but still advertise the old ones, because the flag only matters at the first start and is
     rarely updated. A joining Covey member must use the URLs from the member list."""

@@ -47,7 +47,11 @@ final class SnapshotInstaller: ReplicaPart {
         guard case .idle = stage, let snapshot = message.snapshot, message.context != SnapshotSource.repairMarker,
             raft.isWellFormed(message)
         else { return loader.disk.discard(database) }
-        do { stage = .received(message, try loader.disk.keep(database, index: snapshot.metadata.index)) } catch {
+        do {
+            // Once Raft has accepted the snapshot, the member could not start without it.
+            _ = try Membership(snapshotDocument: snapshot.data)
+            stage = .received(message, try loader.disk.keep(database, index: snapshot.metadata.index))
+        } catch {
             halt("cannot keep a received snapshot: \(error)")
         }
     }

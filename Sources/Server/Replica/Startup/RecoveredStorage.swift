@@ -73,6 +73,10 @@ package struct RecoveredStorage {
         var problem = "the store is missing"
         if disk.hasStore {
             let (store, state) = try loader.load()
+            // The image may have become the store just before a crash. An etcd's list of members in it can be outdated.
+            if state.appliedIndex == snapshot.index, case .image? = try disk.receivedDatabase(at: snapshot.index) {
+                try adopt(snapshot, store, state)
+            }
             if state.appliedIndex >= snapshot.index { return (store, state) }
             problem =
                 "the store is at entry \(state.appliedIndex), before the snapshot at \(snapshot.index): it was replaced or rolled back"
@@ -82,13 +86,17 @@ package struct RecoveredStorage {
         }
         try disk.replaceStore(with: received)
         let (store, state) = try loader.load()
+        try adopt(snapshot, store, state)
+        return (store, state)
+    }
+
+    private static func adopt(_ snapshot: SnapFile, _ store: any ReplicaStore, _ state: StateMachine) throws {
         try state.adopt(snapshotDocument: snapshot.data ?? [], index: snapshot.index, term: snapshot.term)
-        // The image is removed next, so the store must have the snapshot's index by then.
+        // The image is removed next, so the store must have the snapshot's index and members by then.
         let batch = state.takeBatch()
         store.submit(batch)
         store.waitUntilCommitted()
         guard store.committedBatch == batch.number else { throw BootError.refused("cannot write to the store of the received snapshot") }
-        return (store, state)
     }
 
     private mutating func restoreRaft(from opened: OpenedLog) throws(BootError) {
