@@ -165,6 +165,25 @@ def test_members_that_different_tools_have_restored_have_the_same_hash(scenario,
     c.same(5)
 
 
+def test_a_restored_etcd_learns_the_cluster_version_from_a_covey_leader(scenario, env):
+    snapshot = scenario.directory + "/snapshot.db"
+    old = scenario.cluster(1, kind="etcd35")[1]
+    until("the cluster has a version", lambda: '"etcdcluster":"3.5.0"' in old.http("/version")[1])
+    subprocess.run([env.etcd35 + "/etcdctl", "--endpoints", old.client_url, "snapshot", "save", snapshot], check=True)
+    c = scenario.unstarted(kind=["covey", "covey", "etcd35"], flags={"covey": ["--compatibility-version=3.5"]})
+    for node in c:
+        subprocess.run(
+            [*([env.covey, "util"] if node.kind == "covey" else [env.etcd35 + "/etcdutl"]), "snapshot", "restore", snapshot,
+             "--data-dir", node.data, "--name", node.name, "--initial-cluster", ",".join(f"{one.name}={one.peer_url}" for one in c),
+             "--initial-advertise-peer-urls", node.peer_url], check=True)
+    assert '"needs-etcd-of-at-least": "3.5.0"' in util(c[1], "export", c[1].data, "--data-dir", scenario.directory + "/exported")
+    for node in (c[1], c[2]):
+        node.start("new", list(c))
+    until("Covey leads", lambda: c[1].put(b"later", b"2"))
+    c[3].start("new", list(c))
+    until("etcd knows the version", lambda: '"etcdcluster":"3.5.0"' in c[3].http("/version")[1], 15)
+
+
 def fill(node, count=300):
     for number in range(count):
         node.put("k/%d" % (number % 100), "%d" % number * 50)

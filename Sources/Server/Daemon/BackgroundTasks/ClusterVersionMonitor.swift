@@ -5,6 +5,7 @@
 import Compatibility
 import Primitives
 import Protobuf
+import Raft
 import Replica
 import StateMachine
 
@@ -20,6 +21,7 @@ package final class ClusterVersionMonitor {
     private let versions: MemberVersionFetcher
     private let downgradeInterval: UInt64
     private var isPolling = false
+    private var repeatedInTerm: Term?
     /// In how many consecutive checks a release of etcd has disagreed with this member.
     private var disagreements: [ClusterVersion: Int] = [:]
 
@@ -44,11 +46,24 @@ package final class ClusterVersionMonitor {
     package func poll() {
         guard member.leadership.isEstablished, !isPolling else { return }
         isPolling = true
-        versions.fetch { [weak self] versions in
+        var isUnknownToSome = false
+        versions.fetch(undecided: { isUnknownToSome = true }) { [weak self] versions in
             guard let self else { return }
             isPolling = false
-            if member.leadership.isEstablished, !member.isStopped { decide(versions) }
+            guard member.leadership.isEstablished, !member.isStopped else { return }
+            if isUnknownToSome { repeatVersion(versions) }
+            decide(versions)
         }
+    }
+
+    /// A restored Covey member has the version of its backup. A restored etcd has none, and learns it only from an entry. An older one
+    /// would exit at that entry.
+    private func repeatVersion(_ versions: [ClusterVersion?]) {
+        guard let version = member.state.membership.version, repeatedInTerm != member.raft.term,
+            versions.allSatisfy({ $0.map { $0.release >= version.release } ?? false })
+        else { return }
+        repeatedInTerm = member.raft.term
+        member.proposeVersion(version, MembershipRequestEncoding.needed(cluster: version, members: versions) ?? .requests)
     }
 
     private func decide(_ versions: [ClusterVersion?]) {

@@ -18,8 +18,9 @@ package final class MemberVersionFetcher {
         self.report = report
     }
 
-    /// The versions of all members including this one, in no particular order.
-    package func fetch(_ done: @escaping ([ClusterVersion?]) -> Void) {
+    /// The versions of all members including this one, in no particular order. `undecided` is called first, for each member that knows no
+    /// cluster version.
+    package func fetch(undecided: @escaping () -> Void = {}, _ done: @escaping ([ClusterVersion?]) -> Void) {
         let members = member.state.membership.members
         var versions: [ClusterVersion?] = []
         func responded(_ version: ClusterVersion?) {
@@ -36,7 +37,11 @@ package final class MemberVersionFetcher {
                     report("failed to reach the peer URL", [("remote-member-id", "\(other.id)"), ("error", "\(failure)")])
                 }
                 // A failed request has already been reported.
-                responded((try? result.get()).flatMap { MemberVersionFetcher.version("etcdserver", in: $0) })
+                guard let response = try? result.get(), let version = Self.version("etcdserver", in: response) else {
+                    return responded(nil)
+                }
+                if Self.version("etcdcluster", in: response) == nil { undecided() }
+                responded(version)
             }
         }
     }

@@ -141,7 +141,10 @@ private struct ExportableMember {
         log = try source.log()
         store = try source.store()
         applied = try source.appliedIndex(of: store, continuedBy: log)
-        version = try LogReplay.membership(log, at: log.lastIndex).version ?? ClusterVersion(3, 4)
+        // After a restore, only the store has the version.
+        var stored = Membership(learnersMax: .max)
+        do throws(StoreLoadError) { try stored.restore(store.view()) } catch { throw ToolError(.error, "\(error)") }
+        version = try LogReplay.membership(log, at: log.lastIndex).version ?? stored.version ?? ClusterVersion(3, 4)
     }
 
     /// Ends the WAL with the record of the snapshot that etcd starts from. For 3.7, the last one would otherwise be a flush marker with
