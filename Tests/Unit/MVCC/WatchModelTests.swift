@@ -117,6 +117,21 @@ import Testing
         #expect(Set(sink.taken.map(\.watchID)).count == 1300)
     }
 
+    @Test func `new watchers of old revisions starve no other one`() throws {
+        let store = try store(3000)
+        let hub = WatchHub(seed: 1)
+        let sink = TestSink()
+        sink.room[9] = .max
+        let stream = hub.open(tag: 9)
+        _ = try hub.create(everything(from: store.currentRevision), on: stream, store)
+        for id in 1...100 as ClosedRange<Int64> {
+            _ = try hub.create(everything(from: 2), on: stream, store)
+            hub.catchUp(store, sink, budget: 100)
+            #expect(hub.cancel(id, on: stream))
+        }
+        #expect(sink.taken.contains { $0.watchID == 0 })
+    }
+
     @Test func `a hundred thousand watchers are created and cancelled`() throws {
         let store = try store(1)
         let hub = WatchHub(seed: 1)

@@ -2,6 +2,9 @@
 // that any of them needs. Each watcher gets its part of the slice in one message (at most 1000 revisions). A watcher that has
 // reached the current revision is synced; the others wait for the next pass.
 //
+// New watchers of old revisions could keep every slice in the distant past. So if a pass has not reached all of its watchers, the next one
+// starts at a random watcher's revision.
+//
 // A slice ends between revisions, so that the events of one revision stay together. It also ends before a revision that is larger than a
 // whole slice. The following calls scan that revision (`CatchUpScan`), and its events stay in the store until they are sent.
 
@@ -27,9 +30,13 @@ extension WatchHub {
             return !hasLagging
         }
         let picked = pick(store, sink)
-        guard let from = picked.map({ watchers[Int($0)].next }).min() else { return !hasLagging }
-        let slice = read(store, from: from, picked, budget: budget)
-        serve(picked, slice, store, sink)
+        let starts = picked.map { watchers[Int($0)].next }
+        guard let from = startsAtRandom ? starts.randomElement(using: &random) : starts.min() else { return !hasLagging }
+        let served = picked.filter { watchers[Int($0)].next >= from }
+        for number in picked where watchers[Int(number)].next < from { addLagging(number) }
+        let slice = read(store, from: from, served, budget: budget)
+        startsAtRandom = !startsAtRandom && starts.contains { $0 > slice.through }
+        serve(served, slice, store, sink)
         return !hasLagging
     }
 

@@ -131,6 +131,9 @@ package final class WatchHub {
 
     /// The scan of a large revision that some lagging watchers have reached.
     var catchUpScan: CatchUpScan?
+    /// Where the next catch-up pass starts.
+    var startsAtRandom = false
+    var random: SeededRandom
     /// The notifications of the last transaction that are still pending.
     var pendingNotifications: PendingNotifications?
     let seed: UInt64
@@ -142,6 +145,7 @@ package final class WatchHub {
     /// `seed` randomizes the hash tables, so that clients cannot choose keys that collide.
     package init(seed: UInt64) {
         self.seed = seed
+        random = SeededRandom(seed: seed)
         synced = WatcherIndex(seed: seed)
         passIndex = WatcherIndex(seed: seed &+ 1)
     }
