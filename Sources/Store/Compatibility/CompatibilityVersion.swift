@@ -97,6 +97,9 @@ extension ClusterVersion {
         return self >= (firstFixed.first { $0.release >= release } ?? CompatibilityVersion.v3_7.version)
     }
 
+    /// Whether the checkpoints of leases are written to the store without a feature gate.
+    package var persistsLeaseCheckpoints: Bool { self >= CompatibilityVersion.v3_6.version }
+
     /// Whether etcd's tree of a user's permissions orders those with the same first key by their end, instead of by arrival.
     package var ordersGrantsByEnd: Bool { self >= CompatibilityVersion.v3_7.version }
 

@@ -290,6 +290,28 @@ import Testing
         #expect(restored.timeToLive(LeaseID(-9), now: 0)! == (granted: 6, remaining: 7))
     }
 
+    @Test func `a renewal clears a stored checkpoint although checkpoints are off`() throws {
+        let (store, id) = (InMemoryStore(), LeaseID(7))
+        var settings = Lessor.Settings()
+        settings.persistCheckpoints = true
+        var lessor = Lessor(settings)
+        func restart(after batch: StoreBatch) throws {
+            store.submit(batch)
+            lessor = Lessor(Lessor.Settings())
+            try lessor.restore(store.view())
+            lessor.promote(now: 0)
+        }
+        var batch = StoreBatch(number: 1)
+        _ = try lessor.grant(id, ttl: 100, now: 0, into: &batch)
+        lessor.checkpoint(id, remainingTTL: 40, now: 0, into: &batch)
+        try restart(after: batch)
+        #expect(lessor.renew(id, now: 0) == .renewed(ttl: 100, clearCheckpoint: true))
+        batch = StoreBatch(number: 2)
+        lessor.checkpoint(id, remainingTTL: 0, now: 0, into: &batch)
+        try restart(after: batch)
+        #expect(lessor.timeToLive(id, now: 0)?.remaining == 101)
+    }
+
     /// A scan over a plain dictionary.
     private struct Model {
         var deadlines: [Int64: Nanoseconds] = [:]

@@ -287,6 +287,17 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         }
     }
 
+    @Test(arguments: [(5, 100), (6, 40)] as [(Int, Int64)])
+    func `a checkpoint is stored if the cluster version asks for it`(minor: Int, remaining: Int64) throws {
+        let world = try StateMachineFixture()
+        world.apply(data: V2RequestEntry.clusterVersion(requestID: 1, ClusterVersion(3, minor)).data)
+        world.apply(grant(7))
+        world.apply(.leaseCheckpoint(LeaseCheckpointRequest(checkpoints: [LeaseCheckpoint(id: 7, remainingTTL: 40)])))
+        let state = try world.restarted().state
+        state.lessor.promote(now: 0)
+        #expect(state.lessor.timeToLive(LeaseID(7), now: 0)?.remaining == remaining + 1)
+    }
+
     @Test func `legacy entries: the two that matter, and the rest`() throws {
         let world = try StateMachineFixture()
         var batch = StoreBatch(number: 1)

@@ -97,7 +97,10 @@ package final class StateMachine {
         adoptClusterVersion()
     }
 
-    private func adoptClusterVersion() { auth.ordersGrantsByEnd = membership.version?.ordersGrantsByEnd ?? false }
+    private func adoptClusterVersion() {
+        auth.ordersGrantsByEnd = membership.version?.ordersGrantsByEnd ?? false
+        lessor.clusterPersistsCheckpoints = membership.version?.persistsLeaseCheckpoints ?? false
+    }
 
     /// Updates the metadata that etcd expects in a store: adds Raft's ConfState, which etcd 3.4 does not store, and corrects an outdated
     /// storage version.

@@ -27,7 +27,7 @@ package struct Lessor {
         package var electionTimeout: Nanoseconds = .second
         /// Whether to replicate lease checkpoints, so that the TTL of a long lease does not restart with each new leader.
         package var checkpoints = false
-        /// Whether checkpoints are also written to the store (with cluster version 3.6 and later, or by option).
+        /// Whether checkpoints are also written to the store below cluster version 3.6.
         package var persistCheckpoints = false
 
         package init() {}
@@ -109,6 +109,8 @@ package struct Lessor {
 
     package private(set) var counts = MetricCounters()
     package let settings: Settings
+    /// See `ClusterVersion.persistsLeaseCheckpoints`.
+    var clusterPersistsCheckpoints = false
     package var isLeader: Bool { leadership != nil }
     /// Whether `takeExpired` has left work for its next call, which should then follow soon.
     package var isBehind: Bool { takeover != nil || hasMoreToSkip }
@@ -192,7 +194,8 @@ package struct Lessor {
         guard let slot = slots[id.rawValue] else { return }
         let i = Int(slot)
         records[i].remainingTTL = remainingTTL
-        if settings.persistCheckpoints { persist(slot, into: &batch) }
+        // The store may have a checkpoint that was written with other settings, which must not outlast a renewal.
+        if settings.persistCheckpoints || clusterPersistsCheckpoints || remainingTTL == 0 { persist(slot, into: &batch) }
         if leadership?.hasScheduled(records[i]) == true { scheduleCheckpoint(slot, now: now) }
     }
 
@@ -224,7 +227,7 @@ package struct Lessor {
         guard let (ttl, hadCheckpoint) = records[i].renew(now: now) else { return .expiring }
         if settings.checkpoints { scheduleCheckpoint(slot, now: now) }
         if isCounted { counts.renewed += 1 }
-        return .renewed(ttl: ttl, clearCheckpoint: settings.checkpoints && hadCheckpoint)
+        return .renewed(ttl: ttl, clearCheckpoint: hadCheckpoint)
     }
 
     /// Called when this member has become the leader and has applied the first entry of its term. Each lease restarts with its checkpointed
@@ -365,7 +368,7 @@ package struct Lessor {
         var message = LeasePB.Lease()
         message.id = record.id
         message.ttl = record.ttl
-        message.remainingTTL = settings.persistCheckpoints ? record.remainingTTL : 0
+        message.remainingTTL = record.remainingTTL
         batch.put(.lease, Lessor.storeKey(LeaseID(record.id)), message.encoded())
     }
 
