@@ -105,6 +105,19 @@ def test_a_proclamation_without_a_lease_leaves_the_leader_mortal(scenario, kind)
     assert node.call("KV/Range", key=leader.key).kvs[0].lease != 0
 
 
+def test_an_observer_sees_a_first_value_that_is_replaced_at_once(scenario, env, kind):
+    c = scenario.cluster(3, kind=kind)
+    leader, slow, election = c.leader(), c.followers()[0], "/v3electionpb.Election/"
+    request, response = env.methods[election + "Observe"]
+    stream = slow.open().unary_stream(election + "Observe")(request(name=b"e").SerializeToString(), timeout=120)
+    until("the observer watches", lambda: slow.metric("etcd_debugging_mvcc_watcher_total") == 1)
+    slow.pause()
+    won = leader.call(election + "Campaign", name=b"e", value=b"a", lease=leader.call("Lease/LeaseGrant", TTL=600).ID).leader
+    leader.call(election + "Proclaim", leader=won, value=b"b")
+    slow.resume()
+    assert response.FromString(next(stream)).kv.value == b"a" and response.FromString(next(stream)).kv.value == b"b"
+
+
 @pytest.fixture
 def etcdctl(scenario, env, etcd35, kind):
     """Returns a member, and a function that runs that kind's etcdctl for it."""

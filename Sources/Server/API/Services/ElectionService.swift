@@ -154,12 +154,15 @@ final class ElectionObserveStream: StreamHandler {
         if response.canceled { return findLeader() }
         for event in response.events {
             guard let pair = event.kv else { continue }
-            if event.type == .delete || leaderKey == nil {
+            if event.type == .delete {
                 watch?.close()
                 watch = nil
                 return findLeader()
             }
             sendLeader(response.header ?? ResponseHeader(), pair)
+            guard leaderKey == nil else { continue }
+            leaderKey = pair.key
+            return follow(from: pair.modRevision + 1)
         }
     }
 
