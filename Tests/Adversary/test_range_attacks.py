@@ -1,11 +1,13 @@
 """Attacks by clients that request large ranges and do not read the responses."""
 
+import socket
 import struct
 
 import pytest
 
 from harness.adversary import attack
 from harness.checks import expect
+from harness.cluster import CLIENT_PORT
 
 pytestmark = [pytest.mark.background, pytest.mark.thorough]
 
@@ -96,3 +98,15 @@ def test_stalled_range_does_not_block_compaction(victim):
         announced = struct.unpack(">I", body[1:5])[0]
         expect(len(body) - 5 == announced or b"read too slowly" in payload, "the list ends whole or with its reason: %r" % payload)
         return "%d of %d bytes came" % (len(body) - 5, announced)
+
+
+@attack(memory_max=100)
+def test_stalled_json_range_does_not_block_compaction(victim):
+    fill(victim, 20)
+    body = b'{"key":"AA==","range_end":"AA=="}'
+    with socket.create_connection((victim.node.host, CLIENT_PORT)) as connection:
+        connection.sendall(b"POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+        expect(connection.recv(12).endswith(b"200"), "the response begins")
+        fill(victim, 20)
+        victim.call("KV/Compact", revision=victim.put(b"x", b"1").header.revision, physical=True, seconds=60)
+    return "the compaction ended"

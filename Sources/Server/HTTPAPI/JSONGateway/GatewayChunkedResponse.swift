@@ -59,9 +59,7 @@ final class GatewayChunkedResponse: LongRead {
     func runStep() -> Bool {
         guard let chunks else { return false }
         if queuedBytes > GatewayChunkedResponse.queuedMax {
-            api.member.loop.schedule(after: GatewayChunkedResponse.pollInterval) { [weak self] in
-                if let self, self.chunks != nil { api.longReads.resume(self) }
-            }
+            resumeWhenDrained()
             return false
         }
         do throws(GRPCStatus) {
@@ -82,6 +80,14 @@ final class GatewayChunkedResponse: LongRead {
         if isLast { end(.ok) }
         if !text.isEmpty, !send(text, isLast) { end(.cancelled) }
         return self.chunks != nil
+    }
+
+    /// A step would count as progress, and a client that has stopped reading would hold up a compaction.
+    private func resumeWhenDrained() {
+        api.member.loop.schedule(after: GatewayChunkedResponse.pollInterval) { [weak self] in
+            guard let self, chunks != nil else { return }
+            if queuedBytes > GatewayChunkedResponse.queuedMax { resumeWhenDrained() } else { api.longReads.resume(self) }
+        }
     }
 
     /// Aborts the response. The HTTP status has already been sent, so this is the only way to signal that the body is incomplete.
