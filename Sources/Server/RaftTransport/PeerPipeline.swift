@@ -64,6 +64,8 @@ final class PeerPipeline {
         private weak var pipeline: PeerPipeline?
         let origin: HTTPOrigin
         private var call: HTTP1ClientCall?
+        /// Whether the message is another member's, so that a refusal is not about this one.
+        private var isRelayed = false
         private var status = 0
         private var text: Bytes = []
 
@@ -80,6 +82,9 @@ final class PeerPipeline {
             fields.append("Content-Type", "application/protobuf")
             var request = HTTP1ClientRequest("POST", "/raft", fields: fields, body: .bytes(body))
             request.timeout = PeerPipeline.timeout
+            // A request on a pooled connection may be retried. Raft would apply a proposal twice, and etcd mixes up repeated reads.
+            request.usesPool = message.kind != .propose && message.kind != .readIndex
+            isRelayed = message.from != transport.identity.member
             call = transport.client.send(request, to: origin, self)
             return body.count
         }
@@ -90,7 +95,7 @@ final class PeerPipeline {
 
         func ended() {
             let line = String(decoding: text.prefix { $0 != 0x0a }, as: UTF8.self)
-            pipeline?.finished(self, status == 204 ? nil : "POST /raft: \(status) \(line)", removed: status == 403)
+            pipeline?.finished(self, status == 204 ? nil : "POST /raft: \(status) \(line)", removed: status == 403 && !isRelayed)
         }
 
         func failed(_ error: HTTPClientError) { pipeline?.finished(self, "POST /raft: \(error)") }

@@ -81,6 +81,36 @@ private func everyKind(_ from: TestMember, _ to: TestMember) -> [Message] {
         #expect(test.run { a.hasStreams(to: b) && b.hasStreams(to: a) })
     }
 
+    @Test(arguments: [Message.Kind.propose, .readIndex]) func `a POST whose response is lost is not repeated`(kind: Message.Kind) throws {
+        let test = try TestLoop()
+        let (a, b) = (try test.member(0xa1), try test.member(0xb2))
+        let relay = try Relay(test.loop, to: b.port)
+        defer { relay.stop() }
+        var hasResponse = false
+        relay.tamper = { if $0.starts(with: "HTTP/1.1 204".utf8) { hasResponse = true } }
+        a.transport.setPeer(b.id, urls: [relay.url])
+        // This leaves a connection in the pool.
+        a.transport.send([message(.heartbeat, a, b)])
+        #expect(test.run { hasResponse })
+        test.pass(milliseconds: 1)
+        b.onMessage = { [unowned b] _ in if b.messages.count == 2 { relay.cut() } }
+        a.transport.send([try #require(everyKind(a, b).first { $0.kind == kind })])
+        #expect(test.run { !a.unreachables.isEmpty || b.messages.count > 2 })
+        #expect(b.messages.map(\.kind) == [.heartbeat, kind])
+    }
+
+    @Test func `the refusal of a removed member's proposal does not stop the member that relays it`() throws {
+        let test = try TestLoop()
+        let (a, b) = (try test.member(0xa1), try test.member(0xb2))
+        var proposal = try #require(everyKind(a, b).first { $0.kind == .propose })
+        proposal.from = MemberID(0xc3)
+        b.removed = [proposal.from]
+        a.transport.setPeer(b.id, urls: [b.url])
+        a.transport.send([proposal])
+        #expect(test.run { !a.unreachables.isEmpty || a.removal != nil })
+        #expect(a.removal == nil && b.messages.isEmpty)
+    }
+
     @Test func `cut streams come back, and what was under way counts as lost`() throws {
         let test = try TestLoop()
         let (a, b) = (try test.member(0xa1), try test.member(0xb2))
