@@ -219,6 +219,21 @@ def test_downgrade_and_upgrade(scenario):
     print(load.end())
 
 
+def test_a_downgrade_to_34_stops_no_etcd_member(scenario):
+    c = scenario.cluster(kind=["covey", "etcd35", "etcd35"])
+    wait_for_version(c, "3.5")
+    c[1].refused("FAILED_PRECONDITION etcdserver: not capable", "Maintenance/Downgrade", action=1, version="3.4")
+    c.lead(c[2])
+    c[2].call("Maintenance/Downgrade", action=1, version="3.4")
+    # A new leader checks the members' versions at once.
+    for node in (c[1], c[2], c[1]):
+        c.lead(node)
+        node.put("key", node.name)
+    c[2].call("Maintenance/Downgrade", action=2)
+    c.same()
+    assert [versions(node)[1] for node in c] == ["3.5.0"] * 3
+
+
 @pytest.mark.qualify("etcd37")
 def test_downgrade_with_etcd_members(scenario):
     """Downgrades two Covey members and one etcd member from 3.7 to 3.5, on the same data directories."""

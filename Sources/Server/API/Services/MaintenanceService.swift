@@ -176,6 +176,8 @@ package final class MaintenanceService {
             guard !state.membership.downgrade.isEnabled else { throw EtcdError.downgradeInProgress }
             let response = DowngradeResponse(header: state.responseHeader, version: member.compatibilityVersion.formatted(current))
             guard request.action == .enable else { return member.respond(reply, with: response) }
+            // etcd 3.5 would not start again, and 3.4 cannot read the log.
+            guard target.supportsV3MembershipRequests else { throw EtcdError.notCapable }
             setDowngrade(enabled: true, "\(target.release)", reply, response)
         case .cancel:
             let version = state.membership.version.map { member.compatibilityVersion.formatted($0) } ?? ""

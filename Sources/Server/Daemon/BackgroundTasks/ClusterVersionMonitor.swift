@@ -51,6 +51,9 @@ package final class ClusterVersionMonitor {
             guard let self else { return }
             isPolling = false
             guard member.leadership.isEstablished, !member.isStopped else { return }
+            let downgrade = member.state.membership.downgrade
+            // During a downgrade to 3.4, which etcd 3.5 lets a client enable, any version entry makes its members exit for good.
+            if downgrade.isEnabled, ClusterVersion(downgrade.target)?.supportsV3MembershipRequests == false { return }
             if isUnknownToSome { repeatVersion(versions) }
             decide(versions)
         }
