@@ -52,7 +52,8 @@ package final class AutoCompactor {
         switch rule {
         case .periodic(let period):
             samples.append(current)
-            let needed = max(1, Int(period / interval))
+            // Rounded up, so that no less than the period is kept.
+            let needed = max(1, Int(period / interval) + (period % interval >= 1_000_000 ? 1 : 0))
             guard samples.count > needed else { return }
             samples.removeFirst(samples.count - needed - 1)
             sinceCompaction += 1
