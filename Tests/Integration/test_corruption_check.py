@@ -220,8 +220,12 @@ def test_a_divergent_member_never_serves_although_its_initial_check_is_slow(scen
     victim = c.followers()[0]
     victim.stop()
     damage(victim, b"the value 07", b"the vxlue 07")
-    victim.start(flags=["--feature-gates", "InitialCorruptCheck=true"], failpoints="member.hash=delay:150@1+")
+    metrics_port = 34381
+    victim.start(
+        flags=["--feature-gates", "InitialCorruptCheck=true", f"--listen-metrics-urls=http://{victim.host}:{metrics_port}"],
+        failpoints="member.hash=delay:150@1+")
     until("the check begins", lambda: "starting initial corruption check" in victim.log().rsplit("----", 1)[1])
+    assert [victim.http(path, metrics_port)[0] for path in ("/readyz", "/health", "/livez")] == [503, 503, 200]
     healthy = next(node for node in c if node is not victim)
     healthy.call("KV/Compact", revision=healthy.put("more", "1").header.revision)
     expect(victim.ended() == 1 and "found data inconsistency with peers" in victim.log(), "the member exits when the check ends")

@@ -31,6 +31,8 @@ package final class HTTPService {
     private let settings: Settings
     /// The operator endpoints. Their responses have no CORS headers, so scripts on web pages cannot read them.
     package var operators: OperatorEndpoints?
+    /// Whether clients are still kept out after the start. The metrics port responds meanwhile.
+    package var isStarting = false
     /// Renders /metrics. `showsKeys`: include the metric families whose labels contain key prefixes.
     package var metrics: (_ showsKeys: Bool, _ done: @escaping (String) -> Void) -> Void = { $1("") }
     /// Called with the result of each check: the endpoint, the check, and whether it passed.
@@ -145,6 +147,7 @@ package final class HTTPService {
 
     private func collectInputs(linearizable: Bool, _ done: @escaping (HealthCheckInputs) -> Void) {
         guard linearizable else { return done(facts(nil)) }
+        if isStarting { return done(facts("the member does not accept clients yet")) }
         // A read may succeed on a stalled member, for as long as it has applied everything, or take the whole timeout to fail.
         if let problem = api.member.stalls.problem { return done(facts(problem.healthMessage)) }
         api.member.reads.linearizable { [unowned self] failure in done(facts(failure?.message)) }

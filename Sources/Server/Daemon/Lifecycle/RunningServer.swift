@@ -450,6 +450,7 @@ final class RunningServer {
         settings.arguments = arguments
         let http = HTTPService(api, settings)
         self.http = http
+        http.isStarting = !isServing
         http.operators = operators
         server.certificateObserver = operators
         operators.isAuthEnabled = { [unowned member] in member.state.auth.isEnabled }
@@ -598,6 +599,7 @@ final class RunningServer {
     private func serveClients() {
         guard !isServing, !isStopping, let member else { return }
         isServing = true
+        http?.isStarting = false
         member.defragmentAtStart(configuration, logger)
         log(
             "published local member to cluster through raft",
