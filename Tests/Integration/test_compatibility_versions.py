@@ -5,13 +5,15 @@ write, and none may have panicked.
 Tests that need etcd 3.6 or 3.7 run only with `--etcd36=BINARY` and `--etcd37=BINARY`.
 """
 
+import contextlib
 import json
 
+import grpc
 import pytest
 
 from harness import mixed
 from harness.checks import expect
-from harness.cluster import Writer, until
+from harness.cluster import PEER_PORT, Writer, until
 
 pytestmark = pytest.mark.thorough
 
@@ -224,12 +226,18 @@ def test_a_downgrade_to_34_stops_no_etcd_member(scenario):
     wait_for_version(c, "3.5")
     c[1].refused("FAILED_PRECONDITION etcdserver: not capable", "Maintenance/Downgrade", action=1, version="3.4")
     c.lead(c[2])
-    c[2].call("Maintenance/Downgrade", action=1, version="3.4")
+
+    def is_enabled():
+        # etcd 3.5 applies the request, but never responds.
+        with contextlib.suppress(grpc.RpcError):
+            c[2].call("Maintenance/Downgrade", action=1, version="3.4", seconds=1)
+        return c[1].http("/downgrade/enabled", PEER_PORT)[1] == "true"
+    until("the downgrade is enabled", is_enabled)
     # A new leader checks the members' versions at once.
     for node in (c[1], c[2], c[1]):
         c.lead(node)
         node.put("key", node.name)
-    c[2].call("Maintenance/Downgrade", action=2)
+    c[1].call("Maintenance/Downgrade", action=2)
     c.same()
     assert [versions(node)[1] for node in c] == ["3.5.0"] * 3
 
