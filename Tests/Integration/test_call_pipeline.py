@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import queue
+import socket
 import subprocess
 import threading
 
@@ -333,6 +334,46 @@ def test_ctl_renews_and_logs_in_past_members_that_hang(scenario, tmp_path):
         node.pause()
     until("the lease was renewed often", lambda: holder.poll() or leader.metric("etcd_debugging_lease_renewed_total") >= 7, 60)
     expect(holder.poll() is None and not leader.metric("etcd_debugging_server_lease_expired_total"), "the lock was lost")
+
+
+def give_up_json_put(node, key):
+    """Returns once the client has stopped sending, and has waited in vain for longer than a member would honor."""
+    body = json.dumps({"key": b64(key), "value": b64("abandoned")}).encode()
+    with socket.create_connection((node.host, CLIENT_PORT), timeout=1.5) as connection:
+        connection.sendall(b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+        with pytest.raises(TimeoutError):
+            connection.recv(1)
+
+
+def test_a_write_that_its_client_gave_up_is_not_proposed_later(scenario):
+    """It could undo a write that the client has made since, through another member."""
+    c = scenario.cluster(2)
+    node, lease = c[1], new_lease(c[1])
+    held = node.call(LOCK, name=b"held", lease=lease).key
+    revision = node.put("kept", "1").header.revision
+    c[2].pause()
+    until("the member has no leader", lambda: node.status().leader == 0)
+    for method, fields in (
+        ("KV/Put", dict(key=b"grpc")), ("KV/DeleteRange", dict(key=b"kept")), ("/v3lockpb.Lock/Unlock", dict(key=held)),
+        (LOCK, dict(name=b"other", lease=lease)), ("Auth/RoleAdd", dict(name="role")),
+    ):
+        with pytest.raises(grpc.RpcError):
+            node.call(method, seconds=0.2, **fields)
+    give_up_json_put(node, "json")
+    # The member has now seen all cancellations.
+    node.status()
+    c[2].resume()
+    c.ready()
+    assert node.put("later", "1").header.revision == revision + 1 and not node.call("Auth/RoleList").roles
+
+
+def test_a_request_that_was_given_up_before_its_connection_was_accepted_is_dropped(scenario):
+    node = scenario.cluster(1)[1]
+    node.pause()
+    give_up_json_put(node, "json")
+    node.resume()
+    assert node.http("/health")[0] == 200
+    assert node.put("later", "1").header.revision == 2
 
 
 def test_ctl_waits_for_a_lock_through_an_election(scenario):

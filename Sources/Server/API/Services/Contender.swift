@@ -193,7 +193,7 @@ final class Contender {
     /// Repeats the withdrawal until it is applied or the lease has ended, because a key that stays would get the lock for nobody.
     private func withdraw(_ place: Place, as caller: Caller) {
         if case .creator(mayDeleteFirst: false) = place.role, member.settings.plantedDefect != .withdrawsHeldLock { return }
-        transact(withdrawal(place), as: caller) { [self] result in
+        client.call(RPC.KV.txn.path, withdrawal(place), caller, TxnResponse.self, outlivesCaller: true) { [self] result in
             guard case .failure(let status) = result, !member.isStopped, member.state.lessor.contains(LeaseID(lease)) else { return }
             // The user may have lost the permission since it queued.
             var root = Caller()

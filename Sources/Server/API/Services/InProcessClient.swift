@@ -37,21 +37,20 @@ final class InProcessClient {
 
     /// Calls a unary method as `caller`, and returns the decoded response or the error.
     func call<Request: WireMessage, Response: WireMessage>(
-        _ method: String, _ request: Request, _ caller: Caller, _ type: Response.Type,
+        _ method: String, _ request: Request, _ caller: Caller, _ type: Response.Type, outlivesCaller: Bool = false,
         _ done: @escaping (Result<Response, GRPCStatus>) -> Void
     ) {
         guard let serve = methods.unary[method] else { unreachable("no method \(method)") }
         let bytes = request.encoded()
-        serve(
-            caller, bytes.rawSpan,
-            .body { result in
-                switch result {
-                case .failure(let status): done(.failure(status))
-                case .success(let reply):
-                    guard let response = try? Response(decoding: reply) else { unreachable("the response of \(method) cannot be decoded") }
-                    done(.success(response))
-                }
-            })
+        let reply = Reply.body { result in
+            switch result {
+            case .failure(let status): done(.failure(status))
+            case .success(let reply):
+                guard let response = try? Response(decoding: reply) else { unreachable("the response of \(method) cannot be decoded") }
+                done(.success(response))
+            }
+        }
+        serve(caller, bytes.rawSpan, outlivesCaller ? reply : reply.bound(to: caller))
     }
 
     /// Passes `lease` to `done`. If it is 0, grants a new lease with a TTL of 60 seconds instead.

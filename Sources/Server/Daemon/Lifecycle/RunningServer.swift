@@ -520,7 +520,7 @@ final class RunningServer {
         grpcOnly: Bool = false,
         httpOnly: Bool = false
     ) {
-        guard let server else { return ProcessControl.close(descriptor) }
+        guard let server, !ListenBacklog.isAbandoned(descriptor) else { return ProcessControl.close(descriptor) }
         let session = session(url)
         var judge: HTTPServer.Admission?
         if !admission.isOpen {

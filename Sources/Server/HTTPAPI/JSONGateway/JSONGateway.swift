@@ -130,7 +130,7 @@ package final class JSONGateway {
             isChunked = true
             GatewayChunkedResponse(api, call, rest, count, large).start(beginning)
         }
-        api.pipeline.call(call.method.path, call.caller, message.rawSpan, .chunks(reply))
+        api.pipeline.call(call.method.path, call.caller, message.rawSpan, Reply.chunks(reply).bound(to: call.caller))
     }
 
     /// Returns a function that sends text as the chunks of an HTTP response.

@@ -47,6 +47,8 @@ package struct PendingProposals<Waiter> {
 
     package func contains(_ id: UInt64) -> Bool { index(of: id).map { slots[$0] != nil } ?? false }
 
+    package subscript(id: UInt64) -> Waiter? { index(of: id).flatMap { slots[$0]?.waiter } }
+
     /// Removes and returns the waiter for an id.
     package mutating func take(_ id: UInt64) -> Waiter? {
         guard let index = index(of: id), let waiter = slots[index]?.waiter else { return nil }

@@ -10,6 +10,7 @@ import Primitives
 import Protobuf
 import Raft
 import StateMachine
+import Transport
 
 package final class Proposals: ReplicaPart {
     struct Waiter {
@@ -20,6 +21,8 @@ package final class Proposals: ReplicaPart {
     private struct Proposal {
         var kind = Entry.Kind.normal
         var data: Bytes
+        /// Nil unless the proposal is wanted only while a caller waits for it.
+        var waiter: UInt64?
         var started: UInt64
         /// The only term in which the proposal is valid; 0 if it is valid in any term.
         var term: Term = 0
@@ -36,6 +39,7 @@ package final class Proposals: ReplicaPart {
     private var admission: WriteAdmission
     private var queue: [Proposal] = []
     private var queuedBytes = 0
+    private var abandoned: [Waiter] = []
     /// Proposals that began before this time were sent to former leaders.
     private var formerLeaderCutoff: UInt64 = 0
     private var backlogLog = LogInterval(10_000_000_000)
@@ -93,10 +97,12 @@ package final class Proposals: ReplicaPart {
             return responder.respond(reply, .failure(EtcdError.requestTooLarge))
         }
         if canWait {
+            // The write may wait for long, and an HTTP/1.1 client that has left looks like one that has only stopped sending.
+            if !hasLeader || admission.waitingCount > 0, let call = reply.client.call { responder.server?.endWithInput(call) }
             guard !admission.isFull(forBytes: data.count) else { return refuseWaiter(id) }
             guard admission.admit(WriteAdmission.Write(id: id, data: data, started: loop.now), capacity) else { return }
         }
-        enqueue(Proposal(data: data, started: loop.now, term: term))
+        enqueue(Proposal(data: data, waiter: canWait ? id : nil, started: loop.now, term: term))
     }
 
     /// Returns a request ID, or nil if the request was rejected.
@@ -121,7 +127,7 @@ package final class Proposals: ReplicaPart {
     }
 
     private func enqueue(_ write: WriteAdmission.Write) {
-        enqueue(Proposal(data: write.data, started: write.started, isForwarded: write.id == nil))
+        enqueue(Proposal(data: write.data, waiter: write.id, started: write.started, isForwarded: write.id == nil))
     }
 
     /// Passes the queued proposals to Raft, as far as it accepts them.
@@ -129,11 +135,23 @@ package final class Proposals: ReplicaPart {
         admitWaiting()
         dequeue { proposal in
             if proposal.term != 0, !raft.isLeader || raft.term != proposal.term { return true }
+            if let id = proposal.waiter, endIfAbandoned(id) { return true }
             switch proposal.kind == .normal ? raft.propose(proposal.data) : raft.proposeConfChange(proposal.data, kind: proposal.kind) {
             case .appended, .forwarded, .removed: return true
             case .noLeader, .transferring, .tooMuchUncommitted: return false
             }
         }
+        // Callers may propose again from their replies, so these come after the queue has been changed.
+        for waiter in exchange(&abandoned, with: []) { fail(waiter, EtcdError.contextCanceled) }
+    }
+
+    /// Returns true if nobody waits for this request any more.
+    private func endIfAbandoned(_ id: UInt64) -> Bool {
+        guard let waiter = waiters[id] else { return true }
+        guard waiter.reply.isAbandoned(on: responder.server) else { return false }
+        _ = waiters.take(id)
+        abandoned.append(waiter)
+        return true
     }
 
     private func dequeue(while isTaken: (Proposal) -> Bool) {
