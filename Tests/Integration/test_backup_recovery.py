@@ -693,6 +693,24 @@ def test_a_backup_succeeds_although_compactions_overtake_its_copy(env, directory
 
 
 @pytest.mark.qualify("backups")
+def test_a_deletion_that_an_old_etcd_has_compacted_is_restored(env, directory):
+    """A watch of etcd 3.4.23 that starts at the revision of a compaction omits its deletions."""
+    cluster = BackedUpCluster(env, directory, voters=1, server=server_setting(env, "etcd34"))
+    operator, host = cluster.operator, cluster.n1
+    operator.ctl("put", "deleted", "1")
+    cluster.wait_until_uploaded()
+    host.agent.send(signal.SIGSTOP)
+    os.kill(host.worker_pid(), signal.SIGKILL)
+    operator.ctl("compact", "--physical", json.loads(operator.ctl("del", "deleted", "-w", "json").stdout)["header"]["revision"])
+    taken = len(list(cluster.target.glob("**/full/*.json")))
+    host.agent.send(signal.SIGCONT)
+    until(lambda: len(list(cluster.target.glob("**/full/*.json"))) > taken, "no full backup closes the gap")
+    cluster.wait_until_uploaded()
+    operator.covey("restore", "-i", "key.txt", "--yes")
+    assert operator.ctl("get", "deleted").stdout == ""
+
+
+@pytest.mark.qualify("backups")
 def test_a_write_during_the_backup_of_an_idle_etcd_does_not_make_it_suspect(env, directory):
     target = pathlib.Path(directory, "target")
     target.mkdir()

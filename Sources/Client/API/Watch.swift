@@ -72,6 +72,8 @@ public final class Watch: AsyncSequence, Sendable {
         public var ignorePuts = false
         /// Omit delete events.
         public var ignoreDeletes = false
+        /// Count the revision of a compaction as lost, too. etcd before 3.4.34 and 3.5.16 silently omits its deletions.
+        package var distrustsCompactedRevision = false
 
         /// Creates options. By default a watch reports all changes, without previous values or progress events.
         public init(previous: Bool = false, progress: Bool = false, ignorePuts: Bool = false, ignoreDeletes: Bool = false) {
@@ -187,6 +189,7 @@ final class WatchSession: Sendable {
     }
 
     private var isOver: Bool { state.withLock { $0.isOver } }
+    private var overlap: Int64 { options.distrustsCompactedRevision ? 1 : 0 }
 
     // MARK: Opening
 
@@ -225,7 +228,8 @@ final class WatchSession: Sendable {
             throw .cancelled
         }
         var create = WatchCreateRequest(key: range.start.bytes, rangeEnd: range.endBytes)
-        create.startRevision = state.withLock { $0.next }
+        // The server refuses an earlier start if `next` is the revision of the compaction. Events before `next` are dropped.
+        create.startRevision = state.withLock { $0.next > 1 ? $0.next - overlap : $0.next }
         create.prevKv = options.previous
         create.progressNotify = true
         create.fragment = true
@@ -292,7 +296,7 @@ final class WatchSession: Sendable {
         if response.compactRevision > 0 {
             state.withLock { state in
                 let first = max(state.next, 1)
-                state.next = max(state.next, response.compactRevision)
+                state.next = max(state.next, response.compactRevision + overlap)
                 if first < state.next { state.pendingEvent = .gap(first...state.next - 1) }
                 state.stream?.cancel()
                 state.stream = nil

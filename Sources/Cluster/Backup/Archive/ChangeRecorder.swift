@@ -141,12 +141,14 @@ package final class ChangeRecorder: Sendable {
 
     private func watch() async throws {
         if Task.isCancelled { return }
-        let watch = try await client.watch(.all, from: buffer.withLock { $0.revision + 1 })
+        var options = Watch.Options()
+        options.distrustsCompactedRevision = true
+        let watch = try await client.watch(.all, from: buffer.withLock { $0.revision + 1 }, options: options)
         defer { watch.cancel() }
         while let event = try await watch.next() {
             switch event {
             case .progress: break
-            case .gap(let revisions): try await skip(through: revisions.upperBound + 1)
+            case .gap(let revisions): try await skip(through: revisions.upperBound)
             case .changes(let changes):
                 let records = changes.map(Self.record)
                 clock.record(records.last?.revision ?? 0)
