@@ -40,7 +40,12 @@ final class ReplayedChanges {
     }
 
     /// The buckets that replace those of the full backup.
-    var state: ClusterState { run.changed < newest.changed ? newest.state : run.state }
+    var state: ClusterState {
+        var state = newest.state
+        // A run that has followed an etcd member knows only the leases, so the users stay those of an earlier run.
+        if run.changed >= newest.changed { state.buckets.merge(run.state.buckets) { _, newer in newer } }
+        return state
+    }
 
     /// The leases to add unless they exist.
     var referencedLeases: [([UInt8], [UInt8])] {
@@ -55,7 +60,7 @@ final class ReplayedChanges {
         let name = "the changes after revision \(segment.header.first - 1)"
         if segment.header.isEncrypted && identities.isEmpty { throw .needsKey(name: name, recipients: ["the cluster's recipients"]) }
         if segment.header.sequence == 0 {
-            if run.changed >= newest.changed { newest = run }
+            if run.changed >= newest.changed { newest = (state, run.changed) }
             run = (ClusterState(), Self.noChange)
             // A timestamp is only an upper bound, and this run may have an earlier one for the next revision.
             if segment.header.first <= revision + 1 { isComplete = false }
