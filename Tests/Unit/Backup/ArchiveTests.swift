@@ -153,7 +153,7 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
     /// Writes a segment every ten revisions. The `missed` ones are seen only together with the next.
     private func record(
         _ revisions: ClosedRange<Int64>, run: String, _ signer: BackupCredentials, of history: KeyHistory? = nil,
-        missed: Range<Int64> = 0..<0
+        missed: Range<Int64> = 0..<0, knowsUsers: Bool = true
     ) throws {
         var clock = RevisionClock()
         var buffer = ChangeBuffer(.init(timeline, host: "kv1", coveyVersion: "1"), run: run, after: revisions.lowerBound - 1)
@@ -165,6 +165,7 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
             var checkpoint = ChangeBuffer.Checkpoint(
                 state: state(revision), revision: revision, index: UInt64(2 * revision), requested: now, received: now)
             checkpoint.continuousSince = clock.continuousSince
+            if !knowsUsers { checkpoint.state.buckets["authUsers"] = nil }
             buffer.add(checkpoint)
             while let next = buffer.next(isDue: revision % 10 == 0, orHeartbeat: false) {
                 var header = next.header
@@ -236,6 +237,12 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         for point: RestoreChain.RestorePoint in [.revision(39), .revision(121), .moment(time(39)), .moment(time(121))] {
             #expect(throws: ArchiveError.self) { try restore(point) }
         }
+    }
+
+    @Test func `users that one run has recorded outlast a later one that knows only leases`() throws {
+        for file in try listing.changeFiles where file.run == "0b" { try FileSystem.removeTree(directory("target/\(file)")) }
+        try record(66...120, run: "0c", host, knowsUsers: false)
+        #expect(try restore(.revision(74)) == 74)
     }
 
     @Test func `a moment that one run has missed comes from another, or is reported as not recorded`() throws {
