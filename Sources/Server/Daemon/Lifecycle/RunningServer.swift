@@ -517,8 +517,7 @@ final class RunningServer {
 
     private func add(
         _ descriptor: Int32, _ url: MemberURL, _ admission: BootstrapClientAllowlist, acceptsCleartext: Bool = false,
-        grpcOnly: Bool = false,
-        httpOnly: Bool = false
+        grpcOnly: Bool = false, httpOnly: Bool = false
     ) {
         guard let server, !ListenBacklog.isAbandoned(descriptor) else { return ProcessControl.close(descriptor) }
         let session = session(url)
