@@ -53,11 +53,11 @@ def proxy(scenario, host, kind, endpoint, *flags):
 
 
 def test_client_reset_does_not_spin_a_member(scenario):
-    """A put waits for a leader. Its client first closes its sending side, and then resets the connection."""
-    cluster = scenario.cluster(2, tls=True)
-    node = cluster[1]
-    cluster[2].kill()
-    until("the leader is lost", lambda: node.metric("etcd_server_has_leader") == 0)
+    """A put waits for a quorum. Its client first closes its sending side, and then resets the connection."""
+    # A member without a leader would drop the put of such a client.
+    cluster = scenario.cluster(2, tls=True, flags={"all": ["--election-timeout", "10000", "--heartbeat-interval", "100"]})
+    node = cluster.leader()
+    cluster.followers()[0].pause()
     pending = node.metric("etcd_server_proposals_pending")
     connection = cluster.certificates.context().wrap_socket(socket.create_connection((node.host, CLIENT_PORT)), server_hostname=node.host)
     body = b'{"key":"YQ==","value":"Yg=="}'
