@@ -9,7 +9,11 @@ private final class ClientBinding: CallInterceptor {
     let call: ServerCall?
     let lifetime: CallLifetime?
 
-    init(_ reply: Reply, _ caller: Caller) { (self.reply, call, lifetime) = (reply, caller.call, caller.lifetime) }
+    init(_ reply: Reply, _ caller: Caller) {
+        self.reply = reply
+        call = caller.call
+        lifetime = caller.lifetime
+    }
 
     func end(responseBytes: Int, _ failure: GRPCStatus?) {}
 }
