@@ -10,7 +10,8 @@ from harness.checks import expect
 from harness.cluster import CLIENT_PORT, Node, until
 from harness.environment import unshare_network
 
-pytestmark = [pytest.mark.background, pytest.mark.parametrize("kind", ["covey", "etcd35"])]
+CONTROL = pytest.param("etcd35", marks=pytest.mark.qualify("compatibility"))
+pytestmark = [pytest.mark.background, pytest.mark.parametrize("kind", ["covey", CONTROL])]
 
 
 def with_authentication(scenario, kind, *flags):
@@ -43,7 +44,9 @@ def test_the_metrics_port_does_not_show_the_command_line(scenario, kind):
 def test_harmless_mistakes_do_not_stop_the_start(scenario, kind):
     c = scenario.unstarted(1, kind=kind)
     twice = "--listen-client-urls={0},{0}".format(c[1].client_url)
-    c.extra = {"all": [twice, "--cert-file=/nonexistent", "--key-file=/nonexistent", "--log-level=INFO", "--auto-compaction-retention=3000000"]}
+    c.extra = {"all": [twice, "--cert-file=/nonexistent", "--key-file=/nonexistent", "--log-level=INFO"]}
+    # This overflows in etcd, which then compacts at once, and crashes if it has not finished starting.
+    c.extra["covey", 1] = ["--auto-compaction-retention=3000000"]
     c.start()
 
 
