@@ -367,6 +367,21 @@ def test_a_write_that_its_client_gave_up_is_not_proposed_later(scenario):
     assert node.put("later", "1").header.revision == revision + 1 and not node.call("Auth/RoleList").roles
 
 
+def test_a_change_of_membership_that_its_client_gave_up_is_not_proposed_later(scenario):
+    c = scenario.cluster(2)
+    node, member = c[1], c[2].status().header.member_id
+    c[2].pause()
+    until("the member has no leader", lambda: node.status().leader == 0)
+    with pytest.raises(grpc.RpcError):
+        node.call("Cluster/MemberUpdate", seconds=0.2, ID=member, peerURLs=[c[2].peer_url, "http://127.0.0.1:1"])
+    # The member has now seen the cancellation.
+    node.status()
+    c[2].resume()
+    c.ready()
+    node.put("later", "1")
+    assert all(len(member.peerURLs) == 1 for member in node.call("Cluster/MemberList").members)
+
+
 def test_a_request_that_was_given_up_before_its_connection_was_accepted_is_dropped(scenario):
     node = scenario.cluster(1)[1]
     node.pause()

@@ -55,7 +55,7 @@ package final class ClusterService {
                         if case .failure = result { readmit() }
                         member.respond(reply, result)
                     }
-                    remove(change, outcome)
+                    remove(change, outcome.bound(to: reply))
                 }
             }
         }
@@ -199,7 +199,7 @@ package final class ClusterService {
             let result = removesSelf && member.isRemovedFromCluster ? .success([]) : result
             member.respond(reply, result.map { _ in done() })
         }
-        member.proposals.add(.confChange, applied) {
+        member.proposals.add(.confChange, applied.bound(to: reply)) {
             RaftPB.ConfChange(id: $0, type: .init(rawValue: entry.kind), nodeId: change.id.rawValue, context: entry.context).encoded()
         }
     }

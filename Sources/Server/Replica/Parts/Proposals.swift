@@ -76,7 +76,9 @@ package final class Proposals: ReplicaPart {
     package func add(_ kind: Entry.Kind, _ reply: Reply, encode: (UInt64) -> Bytes) {
         // Membership changes are rare, and may be the way out of a backlog.
         guard let id = register(reply, backlog: waiters.count > 2 * Self.countMax ? .proposals : nil) else { return }
-        enqueue(Proposal(kind: kind, data: encode(id), started: loop.now))
+        let call = reply.client.call
+        if !hasLeader, let call { responder.server?.endWithInput(call) }
+        enqueue(Proposal(kind: kind, data: encode(id), waiter: call == nil ? nil : id, started: loop.now))
     }
 
     private func add(_ kindField: UInt32, _ body: RawSpan, _ identity: AuthIdentity, _ reply: Reply, term: Term) {

@@ -9,10 +9,10 @@ private final class ClientBinding: CallInterceptor {
     let call: ServerCall?
     let lifetime: CallLifetime?
 
-    init(_ reply: Reply, _ caller: Caller) {
+    init(_ reply: Reply, _ client: (call: ServerCall?, lifetime: CallLifetime?)) {
         self.reply = reply
-        call = caller.call
-        lifetime = caller.lifetime
+        call = client.call
+        lifetime = client.lifetime
     }
 
     func end(responseBytes: Int, _ failure: GRPCStatus?) {}
@@ -20,7 +20,10 @@ private final class ClientBinding: CallInterceptor {
 
 extension Reply {
     /// The same reply, which counts as abandoned once the caller's call has ended.
-    package func bound(to caller: Caller) -> Reply { .intercepted(ClientBinding(self, caller)) }
+    package func bound(to caller: Caller) -> Reply { .intercepted(ClientBinding(self, (caller.call, caller.lifetime))) }
+
+    /// The same reply, which counts as abandoned together with the one that it leads to.
+    package func bound(to outer: Reply) -> Reply { .intercepted(ClientBinding(self, outer.client)) }
 
     /// The client's call on any transport. Both are nil for the member's own requests.
     var client: (call: ServerCall?, lifetime: CallLifetime?) {
