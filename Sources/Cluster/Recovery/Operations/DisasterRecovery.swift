@@ -410,7 +410,8 @@ package struct DisasterRecovery: EmergencyProcedure {
         try await operation.commit { $0.raiseRevisionFloor(to: facts?.revision ?? 0) }
         // A full store refuses writes, and only clients can free its space.
         if let facts, facts.errors.contains(where: { $0.contains("NOSPACE") }) || facts.storeBytes >= operation.inventory.quotaBytes {
-            return operation.console.log(name, "the data fills the quota, so writes will fail; afterwards, see: \(Remedy.show(.status))")
+            let reason = facts.storeBytes >= operation.inventory.quotaBytes ? "fills the quota" : "has a NOSPACE alarm"
+            return operation.console.log(name, "the data \(reason), so writes will fail; afterwards, see: \(Remedy.show(.status))")
         }
         if operation.record.membership?.members.count == 1, operation.record.membership?.isClosed == true {
             try await Bootstrap(operation).testWrites([name])
