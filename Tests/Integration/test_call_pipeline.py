@@ -391,6 +391,22 @@ def test_a_request_that_was_given_up_before_its_connection_was_accepted_is_dropp
     assert node.put("later", "1").header.revision == 2
 
 
+@pytest.mark.parametrize("size", [1, 3])
+@each_method
+def test_a_member_that_stops_takes_its_waiting_calls_out_of_the_queue(scenario, method, size):
+    c = scenario.cluster(size)
+    node = c[1]
+    holder, waiter = new_lease(node), new_lease(node)
+    start_call(node, method, holder).result()
+    waiting = start_call(node, method, waiter)
+    until("the call waits", lambda: node.metric("etcd_debugging_mvcc_watcher_total") == 2)
+    node.stop()
+    assert waiting.exception() is not None
+    node.start()
+    c.ready()
+    assert queued(node) == [holder]
+
+
 def test_ctl_waits_for_a_lock_through_an_election(scenario):
     c = scenario.cluster(2)
     lease = new_lease(c[1])

@@ -33,6 +33,9 @@ package final class CallPipeline {
     private let limiter: ClientLimiter
     private let tracing: CallTracing
     private var requiringLeader: [WeakLifetime] = []
+    /// The Lock and Campaign calls.
+    private var waiting: [WeakLifetime] = []
+    private var isDraining = false
     private var leaderlessChecks = 0
     private let weakSelf = UnsafeWeakBox<CallPipeline>()
 
@@ -81,9 +84,24 @@ package final class CallPipeline {
             return member.respond(reply, .failure(refusal))
         }
         guard route.isWaiting else { return route.serve(caller, message, reply) }
+        guard !isDraining else { return member.respond(reply, .failure(EtcdError.stopped)) }
         var caller = caller
         caller.lifetime = beginLongCall(caller)
+        waiting.append(WeakLifetime(value: caller.lifetime))
         route.serve(caller, message, reply)
+    }
+
+    /// Drains the server. Waiting calls end first, while this member can still take their keys out of the queue.
+    package func drain(_ done: @escaping () -> Void) {
+        isDraining = true
+        let open = exchange(&waiting, with: []).compactMap(\.value).filter(\.isOpen)
+        for lifetime in open { lifetime.cancel(EtcdError.stopped) }
+        server.drain { [self] in if open.isEmpty { done() } else { afterProposals(done) } }
+    }
+
+    private func afterProposals(_ done: @escaping () -> Void) {
+        guard member.proposals.count > 0 else { return done() }
+        member.loop.schedule(after: 10_000_000) { [self] in afterProposals(done) }
     }
 
     // MARK: Streams
@@ -144,6 +162,7 @@ package final class CallPipeline {
         guard !member.isStopped else { return }
         leaderlessChecks = member.hasLeader ? 0 : leaderlessChecks + 1
         requiringLeader.removeAll { $0.value?.isOpen != true }
+        waiting.removeAll { $0.value?.isOpen != true }
         if leaderlessChecks >= Self.leaderlessChecksMax {
             for lifetime in exchange(&requiringLeader, with: []) { lifetime.value?.cancel(EtcdError.noLeader) }
         }

@@ -670,13 +670,12 @@ final class RunningServer {
     }
 
     private func drain() {
-        for listener in clientListeners + otherListeners { listener.stop() }
-        clientListeners = []
-        otherListeners = []
+        for listener in exchange(&clientListeners, with: []) + exchange(&otherListeners, with: []) { listener.stop() }
         guard let server else { return finish() }
         tracer?.exporter.send()
         let timer = loop.schedule(after: 5_000_000_000) { [weak self] in self?.finish() }
-        server.drain { [weak self] in
+        let drain = api?.pipeline.drain ?? { server.drain($0) }
+        drain { [weak self] in
             self?.loop.cancel(timer)
             // Not at once, because the replica may just be sending the last response.
             self?.loop.schedule(after: 0) { self?.finish() }
