@@ -367,6 +367,20 @@ def test_a_write_that_its_client_gave_up_is_not_proposed_later(scenario):
     assert node.put("later", "1").header.revision == revision + 1 and not node.call("Auth/RoleList").roles
 
 
+def test_a_write_that_was_given_up_at_a_member_that_started_without_a_quorum_is_dropped(scenario):
+    c = scenario.cluster(2)
+    node, revision = c[1], c[1].put("earlier", "1").header.revision
+    node.kill()
+    c[2].pause()
+    node.start()
+    until("the member accepts clients", node.status)
+    give_up_json_put(node, "json")
+    node.status()
+    c[2].resume()
+    c.ready()
+    assert node.put("later", "1").header.revision == revision + 1
+
+
 def test_a_change_of_membership_that_its_client_gave_up_is_not_proposed_later(scenario):
     c = scenario.cluster(2)
     node, member = c[1], c[2].status().header.member_id

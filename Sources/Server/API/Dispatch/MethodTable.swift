@@ -51,13 +51,13 @@ package final class MethodTable {
         unary[method] = { [unowned self] caller, message, reply in
             member.loop.assertOwner()
             // A member that has started without a quorum may still know users who were deleted while it was down.
-            if !member.catchUp.hasBeenCurrent, !Self.servedAlone.contains(method) {
-                return waiters.afterReadIndex(message, reply) { serve(caller, $0, reply) }
-            }
-            if caller.token != nil, waiters.isBehindToken(of: caller, isLongCall: caller.lifetime != nil && waiting.contains(method)) {
-                return waiters.afterReadIndex(message, reply) { serve(caller, $0, reply) }
-            }
-            serve(caller, message, reply)
+            let mustCatchUp =
+                !member.catchUp.hasBeenCurrent && !Self.servedAlone.contains(method)
+                || caller.token != nil && waiters.isBehindToken(of: caller, isLongCall: caller.lifetime != nil && waiting.contains(method))
+            guard mustCatchUp else { return serve(caller, message, reply) }
+            // As in `Proposals`: a write must not outlast its client.
+            if !member.hasLeader, let call = caller.call { member.responder.server?.endWithInput(call) }
+            waiters.afterReadIndex(message, reply) { serve(caller, $0, reply) }
         }
     }
 
