@@ -14,6 +14,7 @@ import pytest
 from harness import cleanup
 from harness.checks import expect
 from harness.cluster import CLIENT_PORT, error_text, until
+from harness.http2 import HTTP2
 from harness.websocket import TEXT, WebSocket
 
 LOCK, CAMPAIGN = "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"
@@ -419,6 +420,23 @@ def test_a_member_that_stops_takes_its_waiting_calls_out_of_the_queue(scenario, 
     node.start()
     c.ready()
     assert queued(node) == [holder]
+
+
+def test_cancelling_a_large_json_response_spares_the_other_calls_on_its_connection(scenario):
+    node = scenario.cluster(1)[1]
+    for number in range(8):
+        node.put("large/%d" % number, "x" * 1_000_000)
+
+    def request(connection, stream, **fields):
+        head = [(":method", "POST"), (":scheme", "http"), (":path", "/v3/kv/range"), (":authority", "covey")]
+        connection.send(HTTP2.HEADERS, HTTP2.END_HEADERS, stream, b"".join(HTTP2.field(*pair) for pair in head))
+        connection.send(HTTP2.DATA, HTTP2.END_STREAM, stream, json.dumps(fields).encode())
+        assert any(frame[0] == HTTP2.HEADERS and frame[2] == stream for frame in iter(connection.read, None)), "the connection was closed"
+
+    with HTTP2(socket.create_connection((node.host, CLIENT_PORT), timeout=60)) as connection:
+        request(connection, 1, key=b64("large/"), range_end=b64("large0"))
+        connection.send(HTTP2.RESET, 0, 1, bytes([0, 0, 0, 8]))
+        request(connection, 3, key=b64("absent"))
 
 
 def test_ctl_waits_for_a_lock_through_an_election(scenario):

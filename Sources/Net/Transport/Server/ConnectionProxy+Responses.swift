@@ -124,6 +124,11 @@ extension ConnectionProxy: GRPCResponder, ManagedConnection {
         responded(call)
     }
 
+    func abort(_ call: ServerCall) {
+        runOnIOThread(call) { $0.abort(call) }
+        responded(call)
+    }
+
     // MARK: The connection
 
     func drain(_ status: GRPCStatus, isFinal: Bool) { withConnection { $0.drain(status, isFinal: isFinal) } }

@@ -211,6 +211,13 @@ final class HTTP2Responder: GRPCResponder {
         if isWritten { scheduleHTTP(call) }
     }
 
+    func abort(_ call: ServerCall) {
+        // A stream that is closing has its trailers already.
+        guard write(call, { $0.objects?.observer = nil }) else { return }
+        session.resetStream(Int(call.slot), HTTP2ErrorCode.internalError)
+        context.markDirty(connection)
+    }
+
     private func scheduleHTTP(_ call: ServerCall, head: [(String, String)] = [(":status", "200")]) {
         session.respond(Int(call.slot), head: .fields(head))
         context.markDirty(connection)

@@ -387,8 +387,10 @@ package final class HTTPServer {
     /// Pauses or resumes reading the body of an HTTP/1.1 request. Up to 256 KiB of further data may already have been read.
     package func pauseBody(_ call: ServerCall, _ paused: Bool) { http1(call)?.pause(paused) }
 
-    /// Closes the connection of a call at once.
-    package func abort(_ call: ServerCall) { if isOpen(call) { connections[call.connection]?.close() } }
+    /// Ends a call at once, so that its client sees an incomplete response. With HTTP/1.1, that closes the connection.
+    package func abort(_ call: ServerCall) {
+        if let stream = grpc(call) { stream.abort(call) } else if isOpen(call) { connections[call.connection]?.close() }
+    }
 
     package func endChunks(_ call: ServerCall) { http(call)?.endChunks(call) }
 

@@ -13,6 +13,7 @@ protocol HTTPResponder: AnyObject {
 
 protocol GRPCResponder: HTTPResponder {
     func finish(_ call: ServerCall, _ status: GRPCStatus)
+    func abort(_ call: ServerCall)
     func notifyWritable(_ call: ServerCall)
     func streamHandler(of call: ServerCall) -> (any StreamHandler)?
 
