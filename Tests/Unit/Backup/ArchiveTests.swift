@@ -467,6 +467,16 @@ private func credentials(of name: String = "agent:kv1", by ca: CertificateAuthor
         }
     }
 
+    @Test func `revisions that a watch has skipped are noticed`() {
+        let buffer = ChangeBuffer(.init(timeline, host: "kv1", coveyVersion: "1"), run: "a", after: 10)
+        func missing(_ revisions: Int64...) -> Int64? {
+            buffer.lastMissingRevision(in: revisions.map { ChangeRecord(.put, revision: $0, pair: []) })
+        }
+        #expect(missing(8, 10, 11, 11, 12) == nil)
+        #expect(missing(12, 13) == 11)
+        #expect(missing(11, 14, 15, 20, 21) == 19)
+    }
+
     @Test func `stored changes and watch events produce the same segment`() throws {
         let changes = story.changes.filter { (5...60).contains($0.revision) }
         // The revision clock sampled the cluster at revisions 20, 30 and 44.

@@ -152,6 +152,8 @@ package final class ChangeRecorder: Sendable {
             case .changes(let changes):
                 let records = changes.map(Self.record)
                 clock.record(records.last?.revision ?? 0)
+                // If a compaction overtakes a slow watch, etcd before 3.5.13 may continue it later without an error.
+                if let missing = buffer.withLock({ $0.lastMissingRevision(in: records) }) { try await skip(through: missing) }
                 buffer.withLock { $0.add(records, timestamp: clock.moment(of:)) }
                 await waitForBufferSpace()
             }

@@ -77,6 +77,12 @@ package struct ChangeBuffer: Sendable {
         placeCheckpoints()
     }
 
+    /// The last revision that is missing before or among these changes. A watch on all keys must see every revision.
+    package func lastMissingRevision(in changes: [ChangeRecord]) -> Int64? {
+        let revisions = [revision] + changes.map(\.revision).filter { $0 > revision }
+        return zip(revisions, revisions.dropFirst()).filter { $1 > $0 + 1 }.last.map { $1 - 1 }
+    }
+
     /// Adds whole revisions from a watch. Those that the buffer has passed are ignored.
     package mutating func add(_ changes: [ChangeRecord], timestamp: Clock) {
         var rest = changes.drop { [revision] in $0.revision <= revision }
