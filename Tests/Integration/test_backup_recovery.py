@@ -693,6 +693,24 @@ def test_a_backup_succeeds_although_compactions_overtake_its_copy(env, directory
 
 
 @pytest.mark.qualify("backups")
+def test_a_rollback_under_a_running_worker_is_noticed(env, directory):
+    """As after a restore with etcd's tools that keeps the cluster's ID. Covey's server would not start with the older data."""
+    cluster = BackedUpCluster(env, directory, voters=1, server=server_setting(env, "etcd35"))
+    operator, host, earlier = cluster.operator, cluster.n1, cluster.directory / "earlier"
+    server, worker = host.server_pid(), host.worker_pid()
+    os.kill(server, signal.SIGSTOP)
+    shutil.copytree(host.data / "member", earlier)
+    os.kill(server, signal.SIGCONT)
+    cluster.wait_until_uploaded()
+    os.kill(server, signal.SIGSTOP)
+    shutil.rmtree(host.data / "member")
+    earlier.rename(host.data / "member")
+    os.kill(server, signal.SIGKILL)
+    until(lambda: "ROLLED BACK" in " ".join(operator.status()["reasons"]), "the rollback is not reported")
+    assert host.worker_pid() == worker
+
+
+@pytest.mark.qualify("backups")
 def test_a_deletion_that_an_old_etcd_has_compacted_is_restored(env, directory):
     """A watch of etcd 3.4.23 that starts at the revision of a compaction omits its deletions."""
     cluster = BackedUpCluster(env, directory, voters=1, server=server_setting(env, "etcd34"))

@@ -255,9 +255,16 @@ package final class BackupRunner: Sendable {
 
     /// Continues from what the target really has, so a damaged end is replaced from the cluster's history.
     private func record(_ place: TargetState) async {
+        var isRolledBack = false
         while settings.backup.changesSeconds > 0, !Task.isCancelled {
-            // Before the first full backup there is nothing to continue from.
-            if let chain = place.chain.withLock({ $0 }) {
+            if isRolledBack {
+                do throws(ArchiveError) {
+                    try await rollbackDetector.noteRollback(in: place.changes)
+                    isRolledBack = false
+                    await refresh(place)
+                } catch { reportFile.update(place.name) { $0.changesFailure = "\(error)" } }
+            } else if let chain = place.chain.withLock({ $0 }) {
+                // Before the first full backup there is nothing to continue from.
                 do throws(ArchiveError) {
                     let end = try await place.changes.run { [settings] target throws(ArchiveError) in
                         try BackupArchive(target, settings.credentials.trust).reach(of: chain)
@@ -270,7 +277,10 @@ package final class BackupRunner: Sendable {
                     let recorder = ChangeRecorder(client, place.changes, recorderSettings, poller.clock, after: end.point)
                     if Task.isCancelled { return }
                     place.recorder.withLock { $0 = recorder }
-                    return await recorder.run()
+                    await recorder.run()
+                    if Task.isCancelled { return }
+                    place.recorder.withLock { $0 = nil }
+                    isRolledBack = true
                 } catch { reportFile.update(place.name) { $0.changesFailure = "\(error)" } }
             }
             // Cancellation ends the loop through its condition.

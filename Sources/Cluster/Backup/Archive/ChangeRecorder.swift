@@ -91,12 +91,13 @@ package final class ChangeRecorder: Sendable {
 
     package func takeDamage() -> String? { status.withLock { exchange(&$0.damage, with: nil) } }
 
-    /// Runs until the task is cancelled.
+    /// Runs until the task is cancelled, or the cluster has gone back to an earlier revision.
     package func run() async {
         await withDiscardingTaskGroup { group in
             group.addTask { await self.readChanges() }
-            group.addTask { await self.readStates() }
-            await upload()
+            group.addTask { await self.upload() }
+            await readStates()
+            group.cancelAll()
         }
     }
 
@@ -189,8 +190,11 @@ package final class ChangeRecorder: Sendable {
         var poller = StatePoller(client, endpoint: settings.endpoint)
         while !Task.isCancelled {
             do {
+                let reached = buffer.withLock { $0.revision }
                 let found = try await poller.poll()
                 try checkTimeline(found.cluster)
+                // The poll is linearizable. A restore with etcd's tools may keep the cluster's ID.
+                if found.checkpoint.revision < reached { return }
                 var checkpoint = found.checkpoint
                 // The changes that the state depends on must not get a later time than the state.
                 clock.record(checkpoint.revision)

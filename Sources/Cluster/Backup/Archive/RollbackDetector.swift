@@ -26,6 +26,10 @@ struct RollbackDetector: Sendable {
         // The names of files could be forged.
         let signed = try await thread.run { [trust] target throws(ArchiveError) in try BackupArchive(target, trust).reach(of: chain) }
         guard try await signed.point.revision > revision() else { return }
+        try await noteRollback(in: thread)
+    }
+
+    func noteRollback(in thread: BackupTargetThread) async throws(ArchiveError) {
         try await thread.run { [marker] target throws(ArchiveError) in
             try onTarget { () throws(TargetError) in try target.writeAll(marker, [0x0a]) }
         }
