@@ -238,6 +238,26 @@ def test_damage_in_a_target_is_noticed(env, directory):
 
 
 @pytest.mark.qualify("backups")
+def test_a_backup_whose_changes_cannot_be_replayed_is_pinned(env, directory):
+    cluster = BackedUpCluster(env, directory, voters=1)
+    cluster.wait_until_uploaded()
+    cluster.back_up()
+    log = next(cluster.n1.root.rglob("backup.log"))
+    until(lambda: "give the cluster's hash" in log.read_text(), "the changes are not checked")
+    assert not list(cluster.target.rglob("*.pin*"))
+    cluster.wait_until_uploaded()
+    earlier = set(cluster.change_files())
+    cluster.wait_until_uploaded()
+    damaged = set(cluster.change_files()) - earlier
+    # The worker would write the newest file again.
+    cluster.wait_until_uploaded()
+    for file in damaged:
+        os.truncate(file, 100)
+    cluster.back_up()
+    until(lambda: list(cluster.target.rglob("*.pin*")), "the backup is not pinned", log.read_text)
+
+
+@pytest.mark.qualify("backups")
 def test_changes_that_another_host_has_recorded_are_not_taken_for_damage(env, directory):
     cluster = BackedUpCluster(env, directory)
     first = cluster.backup_host()

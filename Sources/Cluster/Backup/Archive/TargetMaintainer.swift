@@ -3,6 +3,7 @@
 
 import Advice
 import BackupModel
+import BackupTargets
 import Crypto
 import Linux
 import Primitives
@@ -36,8 +37,8 @@ actor TargetMaintainer {
         let (settings, base, now) = (settings, previous, ClusterRevisionClock.now)
         previous = backup
         let all = try await listing()
-        let found = all.withoutRivals(of: backup.name.timeline)
-        let (scrubbed, problems) = try await thread.run { [scrubber] target throws(ArchiveError) in
+        var found = all.withoutRivals(of: backup.name.timeline)
+        let (scrubbed, problems) = try await thread.run { [scrubber, found] target throws(ArchiveError) in
             var scrubber = scrubber
             let problems = try scrubber.run(BackupArchive(target, settings.credentials.trust), found, bytesMax: Self.scrubBytesMax)
             return (scrubber, problems)
@@ -47,9 +48,14 @@ actor TargetMaintainer {
         if let base, recorded.contains(base.facts.revision), recorded.contains(backup.facts.revision),
             let difference = try await replay(from: base, to: backup, found, log)
         {
-            damage.append(difference)
+            // Pruning would let those changes stand in for this backup.
+            try await thread.run { target throws(ArchiveError) in
+                try onTarget { () throws(TargetError) in try target.writeAll(backup.name.pin, []) }
+            }
+            found.pinned.insert(backup.name)
+            damage.append("\(difference); \(backup.name.short) is now pinned")
         }
-        let verdict = try await thread.run { target throws(ArchiveError) in
+        let verdict = try await thread.run { [found] target throws(ArchiveError) in
             try BackupPruner.prune(
                 BackupArchive(target, settings.credentials.trust), found, uid: settings.uid, settings.backup.retention, now: now)
         }
