@@ -726,7 +726,7 @@ def test_a_rollback_under_a_running_worker_is_noticed(env, directory):
     shutil.rmtree(host.data / "member")
     earlier.rename(host.data / "member")
     os.kill(server, signal.SIGKILL)
-    until(lambda: "ROLLED BACK" in " ".join(operator.status()["reasons"]), "the rollback is not reported")
+    until(lambda: "ROLLED BACK" in " ".join(operator.status()["reasons"]), "the rollback is not reported", operator.status)
     assert host.worker_pid() == worker
 
 

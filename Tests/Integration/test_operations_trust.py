@@ -514,6 +514,23 @@ def test_cas_that_have_expired_are_replaced(env, directory, expired):
 
 
 @pytest.mark.qualify("operations-trust")
+@pytest.mark.parametrize("role", ["client", "peer"])
+def test_a_ca_that_has_expired_is_replaced_under_etcd(env, directory, role):
+    """The clock of etcd cannot be set, so the CA is created in the past."""
+    cluster = Deployment(env, directory, server=server_setting(env, "etcd35"), tls="{%sCA: {lifetime: 1d}, leaf: {lifetime: 12h}}" % role)
+    operator = cluster.operator
+    operator.variables["LD_PRELOAD"] = str(clock_library(cluster.directory, 60 - 86400))
+    cluster.enroll()
+    del operator.variables["LD_PRELOAD"]
+    operator.covey("apply", "--soak", "0s")
+    operator.put_keys()
+    until(lambda: "expired" in json.dumps(operator.status()), "the CA does not expire", seconds=180)
+    operator.covey("certs", "rotate-ca", role, "--yes", "--quiet-period=0s", *(f"--waive={host.name}" for host in cluster.voters))
+    operator.wait_until_healthy()
+    operator.expect_keys()
+
+
+@pytest.mark.qualify("operations-trust")
 def test_reclaim_takes_no_hooks_and_works_with_a_dead_host(env, directory):
     cluster = Deployment(env, directory).bootstrap()
     laptop = cluster.machine("laptop")

@@ -122,7 +122,8 @@ package struct CARotationProcedure: Procedure {
                 view, checks: [.quorum, .members, .certificates, .clock], overrides: options.overrides, isResuming: isResuming)
         }
         if !restartsMembers { impact = Impact() }
-        if !undone.isEmpty, !impact.losses.contains(.outage) { impact.losses.append(.outage) }
+        let stopsAll = !undone.isEmpty || restartsMembers && cas?.hasExpired(role) == true
+        if stopsAll, !impact.losses.contains(.outage) { impact.losses.append(.outage) }
         let dropsClientCA = undone.contains { $0.role == .client && !$0.distrusted.isEmpty }
         if dropsClientCA { impact.losses.append(.distrustUnknownCA) }
         if !isCompromised, !dropsClientCA, try dropsUnknownClientCA(coordinator, view) { impact.losses.append(.distrustUnknownCA) }
@@ -198,7 +199,10 @@ package struct CARotationProcedure: Procedure {
                 try await steps.advance(through: .trust)
                 for other in try steps.prerequisites() { try await other.advance(through: .trust) }
             },
-            Phase("issue", "every host has certificates from the new CA") { try await steps.advance(through: .issue) },
+            Phase("issue", "every host has certificates from the new CA") {
+                try await steps.advance(through: .issue)
+                try await steps.startStoppedMembers()
+            },
             Phase("distrust", outcome: { steps.outcome }) {
                 try await steps.advance(through: .distrust)
                 if role == .peer { await waitForReconnection(operation) }
@@ -262,6 +266,10 @@ private struct CARotationSteps: Sendable {
     }
 
     func advance(through last: CARotation.Stage) async throws {
+        // etcd would not rejoin with certificates from an expired CA, so it stays down until all members have new ones.
+        if role != .agent, inventory.engine.binary != nil, issuer.cas.hasExpired(role), operation.record.allows(.outage) {
+            try await operation.pass(Self.membersStopped)
+        }
         var previous: CARotation.Step?
         while true {
             var store = try store()
@@ -392,7 +400,19 @@ private struct CARotationSteps: Sendable {
             operation.console.log(host, response.evidence.reported)
         }
         // etcd reads its CA bundles only when it starts.
-        if role != .agent, inventory.engine.binary != nil { try await MemberRestarter(operation).roll(Set(hosts), into: .unchanged) }
+        guard role != .agent, inventory.engine.binary != nil else { return }
+        if areMembersStopped { return try await HostSteps(operation).stop(members) }
+        try await MemberRestarter(operation).roll(Set(hosts), into: .unchanged)
+    }
+
+    private static let (membersStopped, membersStarted) = ("stop-members", "start-members")
+    private var areMembersStopped: Bool { operation.hasPassed(Self.membersStopped) && !operation.hasPassed(Self.membersStarted) }
+
+    func startStoppedMembers() async throws(OperationError) {
+        guard areMembersStopped else { return }
+        try await HostSteps(operation).start(members)
+        for name in members { try await HostSteps(operation).waitUntilHealthy(name) }
+        try await operation.pass(Self.membersStarted)
     }
 
     private func reissue(_ hosts: [String]) async throws {

@@ -138,7 +138,7 @@ package struct HostSteps: Sendable {
         }
     }
 
-    func waitUntilHealthy(_ host: String, seconds: Int = 120) async throws(OperationError) {
+    package func waitUntilHealthy(_ host: String, seconds: Int = 120) async throws(OperationError) {
         var member: MemberView?
         // The first member of a restored cluster has nobody to differ from, so waiting would not end the alarm.
         var hasInheritedAlarm: Bool {
