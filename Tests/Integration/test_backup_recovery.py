@@ -798,6 +798,22 @@ def test_a_restore_stops_at_an_inherited_corrupt_alarm_and_says_how_to_go_on(env
 
 
 @pytest.mark.qualify("backups")
+@pytest.mark.parametrize("engine", ["covey", "etcd35"])
+def test_the_advice_for_a_corrupt_alarm_leads_to_a_healthy_cluster(env, directory, engine):
+    cluster = Deployment(env, directory, server=server_setting(env, engine), tls="{clientCA: {mode: none}, peerCA: {mode: none}}")
+    operator, host = cluster.bootstrap().operator, cluster.n2
+    member = json.loads(operator.ctl("put", "kept", "yes", "-w", "json", host=host).stdout)["header"]["member_id"]
+    alarm = json.dumps({"action": "ACTIVATE", "memberID": str(member), "alarm": "CORRUPT"})
+    operator.run("curl", "-fsS", "http://%s:%d/v3/maintenance/alarm" % (host.address, host.ports["client"]), "-d", alarm)
+    assert "Clear the alarm" in " ".join(operator.status()["reasons"])
+    refusal = operator.covey("member", "rebuild", "n2", "--yes", code=3).output
+    operator.follow(re.search(r"try again: (.*)", refusal)[1])
+    operator.covey("member", "rebuild", "n2", "--yes")
+    operator.wait_until_healthy()
+    operator.expect_keys()
+
+
+@pytest.mark.qualify("backups")
 def test_data_of_a_later_version_is_restored_to_a_pinned_server(env, directory):
     cluster = Deployment(env, directory, voters=1).bootstrap()
     overrides = cluster.n1.configuration / "server.d/own.yaml"

@@ -516,7 +516,7 @@ package struct ClusterReport: Sendable, Equatable {
                     guard !symptoms.contains(where: { $0.code == .noSpace }) else { continue }
                     worsen(.noSpace, .atRisk, "writes are refused, because the store has reached its quota (alarm NOSPACE)")
                 } else if error.contains("alarm:") {
-                    let text = "requests are refused (\(error)). Rebuild the corrupt member, if there is one. Then"
+                    let text = "requests are refused (\(error)). Clear the alarm, and at once rebuild the corrupt member, if there is one"
                     if !symptoms.contains(where: { $0.text == text }) { worsen(.corruption, .atRisk, text, .client(.disarmAlarms)) }
                 } else if error.contains(StatusMarker.stalled) {
                     worsen(.memberStalled, on: host, .atRisk, "\(host): \(error.trimmingPrefix("covey: "))", .readKernelLog(host: host))

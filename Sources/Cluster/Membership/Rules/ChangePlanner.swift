@@ -408,6 +408,9 @@ package struct ChangePlanner {
             .map(\.name)
         guard tolerance >= 0, hasList else {
             try view.checkStartObstacles(on: missing)
+            if view.members.values.contains(where: { $0.facts?.errors.contains { $0.contains("alarm:CORRUPT") } == true }) {
+                throw Refusal("ALARM", "no member serves while there is a CORRUPT alarm", "Clear it, and try again", .client(.disarmAlarms))
+            }
             // Without a quorum, even the members that run are not healthy.
             let absent = missing.filter { view.members[$0]?.isReachable != true }
             guard let first = absent.first ?? missing.first else {
