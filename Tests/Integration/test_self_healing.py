@@ -94,6 +94,19 @@ def test_dead_members_are_replaced_until_most_of_the_first_hosts_are_gone(env, d
     assert any("replace n1 n4" in json.dumps(entry) for entry in operator.audit())
 
 
+@pytest.mark.qualify("operations")
+def test_the_etcd_member_that_led_while_the_others_joined_is_replaced(env, directory):
+    """They go on counting it among their active peers."""
+    policy = "{quietTime: 1s, autoReplace: on, replaceAfter: 8s, replaceInterval: 0s}"
+    cluster = deploy(env, directory, "etcd35", policy=policy).bootstrap()
+    leader = cluster.host(cluster.operator.status()["leader"])
+    others = [host for host in cluster.voters if host is not leader]
+    for host in others:
+        cluster.operator.covey("member", "rebuild", host.name, "--yes")
+    leader.kill()
+    assert wait_for_replacements(others[0], 3) == sorted([host.name for host in others] + ["n4"])
+
+
 def fill(operator, key):
     """Writes to the keys that `key` names until the quota is reached."""
     (operator.directory / "value").write_bytes(b"x" * 1_000_000)

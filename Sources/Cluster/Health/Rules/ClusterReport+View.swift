@@ -545,8 +545,15 @@ extension ClusterReport {
 
 extension ClusterView {
     /// The hosts whose members serve, and have a connection to this member.
-    fileprivate func hosts(connectedTo id: UInt64) -> [String] {
-        members.filter { $0.value.isHealthy && $0.value.peers?.contains(id) == true }.keys.sorted()
+    package func hosts(connectedTo id: UInt64) -> [String] {
+        // See `SilentPeers`.
+        if record?.inventory.inventory.engine.binary != nil,
+            let leader = members.values.first(where: { $0.isHealthy && $0.facts?.isLeader == true }),
+            leader.facts?.memberID != id, leader.peers?.contains(id) == false
+        {
+            return []
+        }
+        return members.filter { $0.value.isHealthy && $0.value.peers?.contains(id) == true }.keys.sorted()
     }
 
     /// Says why the server of a member with intact data does not run.

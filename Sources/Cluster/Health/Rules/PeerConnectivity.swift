@@ -51,3 +51,28 @@ package struct PeerConnectivity: Sendable, Equatable {
         return found
     }
 }
+
+/// An etcd member that has joined counts its first leader as connected until it restarts, even after that peer's death. Only a leader can
+/// correct that, because it hears from every live peer.
+package struct SilentPeers: Sendable {
+    package static let metric = "etcd_network_peer_received_bytes_total{"
+    private static let silenceMax = Duration.seconds(10)
+
+    private var term: UInt64 = 0
+    private var received: [UInt64: (bytes: Substring, since: Duration)] = [:]
+
+    package init() {}
+
+    /// Takes a leader's lines of `metric`, and returns the peers that have sent nothing for a while.
+    package mutating func record(_ lines: [String], term: UInt64, at now: Duration) -> Set<UInt64> {
+        let before = term == self.term ? received : [:]
+        self.term = term
+        received = [:]
+        for line in lines {
+            let parts = line.split(separator: "\"")
+            guard parts.count == 3, let peer = UInt64(parts[1], radix: 16) else { continue }
+            received[peer] = before[peer]?.bytes == parts[2] ? before[peer] : (parts[2], now)
+        }
+        return Set(received.filter { now - $0.value.since > Self.silenceMax }.keys)
+    }
+}

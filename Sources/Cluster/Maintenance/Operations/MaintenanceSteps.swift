@@ -70,8 +70,7 @@ package struct MaintenanceSteps: Sendable {
         // The hosts' votes are a few seconds old, and the member may just have returned.
         let id = operation.record.membership?.member(named: hosts.old)?.memberID ?? 0
         let view = await operation.probeMembers(isDetailed: true)
-        let isConnected = view.members.values.contains { $0.peers?.contains(id) == true }
-        if let old = view.members[hosts.old], old.isHealthy || old.isUnknown && isConnected {
+        if let old = view.members[hosts.old], old.isHealthy || old.isUnknown && !view.hosts(connectedTo: id).isEmpty {
             throw OperationError(text: "\(hosts.old) has returned")
         }
         let decided = try hosts.applied(to: operation.record, at: operation.runtime.now)

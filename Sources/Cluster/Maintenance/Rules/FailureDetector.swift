@@ -26,12 +26,13 @@ package struct FailureDetector: Sendable {
             replacement = (record.lastReplacement, now - .seconds(replacement == nil ? max(0, wall - record.lastReplacement) : 0))
         }
         // A member without a quorum may be the one that is cut off, and an operator stops members on purpose.
-        guard let own = view.members[host], own.isHealthy, let peers = own.peers, record.pauseReason.isEmpty,
+        guard let own = view.members[host], own.isHealthy, own.peers != nil, record.pauseReason.isEmpty,
             record.openOperation?.isOwnedByAgent != false
         else { return }
         for name in record.inventory.inventory.voters.map(\.name) where name != host && !record.drained.contains(name) {
             let id = membership.member(named: name).flatMap { $0.isLeaving ? nil : $0.memberID } ?? 0
-            guard id == 0 ? record.joining.contains(name) && !view.canJoin(name) : Self.isDead(name, view, isConnected: peers.contains(id))
+            let isConnected = view.hosts(connectedTo: id).contains(host)
+            guard id == 0 ? record.joining.contains(name) && !view.canJoin(name) : Self.isDead(name, view, isConnected: isConnected)
             else { continue }
             missing[name] = before[name]?.id == id ? before[name] : (id, now)
         }

@@ -53,6 +53,7 @@ package final class MemberClient: Sendable {
     private let knownAccess = Mutex<(version: String, access: AgentPB.Access?)?>(nil)
     /// The version of the users and roles at which the member has refused to list them.
     private let deniedAccess = Mutex<String?>(nil)
+    private let silentPeers = Mutex(SilentPeers())
 
     /// Only the agent that `isOwn` reports the member's clients and users.
     package init(
@@ -146,6 +147,12 @@ package final class MemberClient: Sendable {
         report.knowsPeers = metrics != nil
         report.peers = PeerConnectivity.peers(lines("etcd_network_active_peers{").joined(separator: "\n")).sorted()
         var usesAuthentication = lines("covey_auth_enabled ").first?.hasSuffix(" 1")
+        // Only Covey has that metric.
+        if usesAuthentication == nil, report.leaderId == report.memberId {
+            let (received, term) = (lines(SilentPeers.metric), report.term)
+            let silent = silentPeers.withLock { $0.record(received, term: term, at: .nanoseconds(Clock.monotonic())) }
+            report.peers.removeAll(where: silent.contains)
+        }
         if usesAuthentication == nil, !isLearner {
             let versions = lines("etcd_cluster_version{").filter { $0.hasSuffix(" 1") }
             let hasAuthStatus = !versions.isEmpty && !versions.contains { $0.contains("\"3.4") || $0.contains("\"3.0") }
