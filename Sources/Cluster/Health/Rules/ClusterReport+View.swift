@@ -510,13 +510,15 @@ extension ClusterReport {
             advise(.init(.healingBlocked), "the agent on the spare \(spare.name) is unreachable", [start])
         }
 
-        let manually = "delete keys (\(Remedy.show(.diskUsage))), or raise spec.storage.quota and run"
+        let isAdopted = rows.contains { $0.isMember && record.inventory.inventory.adoptedUnit(of: $0.host.name) != nil }
+        let quota = "spec.storage.quota" + (isAdopted ? " and the adopted units' --quota-backend-bytes" : "")
+        let manually = "delete keys (\(Remedy.show(.diskUsage))), or raise \(quota) and run"
         guard symptoms.contains(where: { $0.code == .noSpace }) else {
             if symptoms.contains(where: { $0.code == .quota }) { advise(.quota, "if it does not shrink, \(manually)", [.apply]) }
             return
         }
         if !settings.reclaimsSpace {
-            advise(.noSpace, "compact and defragment, or raise spec.storage.quota and apply it. Then", [.client(.disarmAlarms)])
+            advise(.noSpace, "compact and defragment, or raise \(quota) and apply it. Then", [.client(.disarmAlarms)])
         } else if !record.pauseReason.isEmpty {
             advise(.noSpace, "the agents reclaim no space while operations are paused", [.unpause])
         } else if isReported(.spaceExhausted) {

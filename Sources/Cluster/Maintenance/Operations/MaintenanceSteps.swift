@@ -138,6 +138,7 @@ package struct MaintenanceSteps: Sendable {
 
     /// The members compact in the background. The margin keeps the alarm from returning at once.
     private func waitUntilDataFits(_ hosts: [String]) async throws(OperationError) {
+        let (quota, setting) = try await smallestQuota()
         let advice =
             inventory.compaction == .off
             ? "spec.tuning.autoCompaction is off, so the history was kept. Compact it" : "it still does after a compaction. Delete keys"
@@ -146,12 +147,23 @@ package struct MaintenanceSteps: Sendable {
             for (group, seconds) in [(hosts.prefix(1), 15), (hosts[...], operation.storeTimeout(seconds: 15))] {
                 try await operation.wait(seconds: inventory.compaction == .off ? 0 : seconds, "the store has not shrunk") {
                     let members = await operation.probeMembers().members
-                    return group.allSatisfy { members[$0]?.facts?.storeBytesInUse ?? .max < inventory.quotaBytes / 10 * 9 }
+                    return group.allSatisfy { members[$0]?.facts?.storeBytesInUse ?? .max < quota / 10 * 9 }
                 }
             }
         } catch {
-            throw OperationError(.refused, text: "the data takes over 90 % of the quota, and \(advice), or raise spec.storage.quota")
+            throw OperationError(.refused, text: "the data takes over 90 % of the quota, and \(advice), or raise \(setting)")
         }
+    }
+
+    /// An adopted unit has a quota of its own, which the inventory does not change.
+    private func smallestQuota() async throws(OperationError) -> (bytes: Int64, setting: String) {
+        var smallest = (bytes: inventory.quotaBytes, setting: "spec.storage.quota")
+        let members = await operation.probeMembers().members
+        for host in operation.voters where inventory.adoptedUnit(of: host) != nil && members[host]?.isHealthy == true {
+            let own = Int64(MemberCounters(try await operation.agents.memberPage("/metrics", of: host))?.quotaBytes ?? 0)
+            if own > 0, own < smallest.bytes { smallest = (own, "--quota-backend-bytes in the adopted unit on \(host)") }
+        }
+        return smallest
     }
 
     private func defragmentation(of host: String) -> Phase {
