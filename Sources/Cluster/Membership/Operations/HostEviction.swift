@@ -113,7 +113,12 @@ package struct HostEviction: EmergencyProcedure {
                 .unlisted {
                     let (view, done) = (await operation.observe(.hosts), operation.hosts(past: "restart"))
                     let names = operation.voters.filter { Self.runsEtcd($0, operation.inventory, view) && !done.contains($0) }
-                    if !names.isEmpty { try await MemberRestarter(operation).roll(Set(names), into: .unchanged) }
+                    guard !names.isEmpty else { return }
+                    guard !operation.inventory.hosts.contains(where: \.isMonitoredOnly) else {
+                        return operation.console.log(
+                            "! \(names.joined(separator: ", ")) KEEP the connections that \(name) has open. Restart them one by one")
+                    }
+                    try await MemberRestarter(operation).roll(Set(names), into: .unchanged)
                 })
         }
         phases.append(Phase("verify", outcome: { outcome(operation) }) { try await verify(operation) })
