@@ -15,8 +15,7 @@ from harness.checks import Failure, expect
 from harness.cluster import Watch, Writer, error_text, until
 
 REMOVED = "the member has been permanently removed from the cluster"
-# etcd 3.4 and 3.5 return UNAVAILABLE, later releases FAILED_PRECONDITION.
-NOT_LEARNER = [code + " etcdserver: rpc not supported for learner" for code in ("UNAVAILABLE", "FAILED_PRECONDITION")]
+NOT_LEARNER = "UNAVAILABLE etcdserver: rpc not supported for learner"
 NOT_FOUND = "NOT_FOUND etcdserver: member not found"
 NOT_STARTED = "UNKNOWN etcdserver: re-configuration failed due to not enough started members"
 UNHEALTHY = "UNAVAILABLE etcdserver: unhealthy cluster"
@@ -112,6 +111,10 @@ def test_learner_lifecycle(scenario):
     learner.refused(NOT_LEARNER, "KV/Put", key=b"k1", value=b"no")
     learner.refused(NOT_LEARNER, "Cluster/MemberList")
     learner.refused(NOT_LEARNER, "Lease/LeaseGrant", TTL=10)
+    assert error_text(learner.open().stream_stream("/etcdserverpb.Watch/Watch")(iter([b""])).exception()) == NOT_LEARNER
+    if learner.kind == "covey":
+        put = learner.open().unary_unary("/etcdserverpb.KV/Put").future(b"", metadata=[("client-api-version", "3.6")])
+        assert put.code() == grpc.StatusCode.FAILED_PRECONDITION
     # The learner does not count toward the quorum: writes continue with one of three voters down.
     down = c.followers()
     down = [n for n in down if n is not learner][:2]

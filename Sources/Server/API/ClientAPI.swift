@@ -119,7 +119,9 @@ package final class ClientAPI {
         for route in methods.unary.keys.sorted().map(pipeline.route) {
             server.router.unary(route.path) { [unowned self] context, message in
                 clientVersions.unary(context, hasMetadata: !context.hasNoMetadata)
-                pipeline.call(route, Caller(context, isTraced: isTraced), message, .call(context.call))
+                var caller = Caller(context, isTraced: isTraced)
+                if member.raft.isLearner { caller.expectsLaterLearnerRefusal = context.metadataText("client-api-version") ?? "" >= "3.6" }
+                pipeline.call(route, caller, message, .call(context.call))
             }
         }
         for path in methods.streams.keys.sorted() {

@@ -1,5 +1,6 @@
 // The calls that a learner serves. It refuses all others with the error that makes etcd's clients try another endpoint.
 
+import Compatibility
 import GRPC
 import Primitives
 import Protobuf
@@ -20,9 +21,16 @@ struct LearnerPolicy {
     }
 
     /// The error with which this member refuses a unary call, or nil.
-    func refusal(_ method: String, _ message: RawSpan) -> GRPCStatus? {
+    func refusal(_ method: String, _ message: RawSpan, _ caller: Caller) -> GRPCStatus? {
         guard member.raft.isLearner else { return nil }
-        do throws(GRPCStatus) { return try serves(method, message) ? nil : EtcdError.notSupportedForLearner } catch { return error }
+        let status = caller.expectsLaterLearnerRefusal ? EtcdError.notSupportedForLearner : refusal
+        do throws(GRPCStatus) { return try serves(method, message) ? nil : status } catch { return error }
+    }
+
+    /// Go's clients resume a watch elsewhere only after UNAVAILABLE, and retry other calls only after the code of their own release.
+    var refusal: GRPCStatus {
+        let status = EtcdError.notSupportedForLearner
+        return member.compatibilityVersion.version > ClusterVersion(3, 5) ? status : GRPCStatus(.unavailable, status.message)
     }
 
     private func serves(_ method: String, _ message: RawSpan) throws(GRPCStatus) -> Bool {

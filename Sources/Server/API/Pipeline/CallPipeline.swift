@@ -80,7 +80,9 @@ package final class CallPipeline {
         }
         let reply = isTracing ? tracing.traced(route.path, caller, message, reply) : reply
         let size = message.byteCount
-        if let refusal = refusal(ofSize: size) ?? learners.refusal(route.path, message) ?? refusal(of: caller, route.path, bytes: size) {
+        if let refusal = refusal(ofSize: size) ?? learners.refusal(route.path, message, caller)
+            ?? refusal(of: caller, route.path, bytes: size)
+        {
             return member.respond(reply, .failure(refusal))
         }
         guard route.isWaiting else { return route.serve(caller, message, reply) }
@@ -112,7 +114,7 @@ package final class CallPipeline {
         let lifetime = beginLongCall(caller)
         let stream = PipelineStream(outlet, lifetime, messageBytesMax: server.limits.messageBytesMax)
         guard lifetime.isOpen else { return stream }
-        if let refusal = learners.refuses(stream: path) ? EtcdError.notSupportedForLearner : refusal(of: caller, path, isStream: true) {
+        if let refusal = learners.refuses(stream: path) ? learners.refusal : refusal(of: caller, path, isStream: true) {
             lifetime.cancel(refusal)
             return stream
         }

@@ -58,6 +58,8 @@ package struct Caller {
     package var requiresLeader = false
     /// The call came through the JSON gateway, where certificates do not identify a user.
     package var isGateway = false
+    /// The client is of etcd 3.6 or later. Set only on a learner.
+    package var expectsLaterLearnerRefusal = false
     /// The client's call on any transport. The requests that a lock makes for its caller have it too.
     package var call: ServerCall?
     /// Set if the call can end early in a way that its service must know about; see `CallPipeline`.
