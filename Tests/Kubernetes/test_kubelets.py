@@ -341,6 +341,9 @@ def test_adoption_of_static_pods(plane, lab, options, images):
     operator.sees_all_healthy()
     for args in (["restart"], ["migrate", "--to", "covey"]):
         expect("runs under kubelet.service" in operator.execute(*args, status=3), "the refusal does not name kubelet.service")
+    for one in plane.hosts:
+        one.run(["sh", "-c", "cp /proc/%s/exe /usr/local/bin/etcd" % before[one.name]])
+    expect("runs under kubelet.service" in operator.execute("member", "rebuild", plane.first.name, "--yes", status=3), "it is rebuilt")
     # The kubelet, not Covey, restarts a member that dies.
     host = plane.hosts[-1]
     host.run(["kill", "-KILL", before[host.name]])

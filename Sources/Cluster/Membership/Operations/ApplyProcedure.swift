@@ -274,6 +274,8 @@ package final class ApplyProcedure: Procedure {
         try RootLimitsCheck.run(changing: current, to: target.inventory, coordinator.environment)
         if let context = plan.safetyCheckContext(target.inventory, isResuming: isResuming) {
             try target.inventory.refuseToStop(context.leaving)
+            // The target no longer has the unit of a host that is rebuilt or deleted.
+            if !isResuming { try current?.refuseToStop(context.leaving.filter { view.agents[$0] != nil }) }
             let term = try await SafetyChecker(coordinator).run(context, options.overrides, view).term
             // A resumed operation must not fail because its own members have come back since.
             if !isResuming { checkedTerm.withLock { $0 = term } }

@@ -1,5 +1,6 @@
 // Has agents connect to the ports of other hosts, to find out which hosts reach each other and accept each other's certificates.
 
+import Advice
 import AgentProtocol
 import Inventory
 import Protobuf
@@ -166,6 +167,6 @@ extension Inventory {
             .refused,
             text:
                 "\(host.name) runs under \(host.unit ?? ""), which also runs other workloads. Covey monitors such a member but "
-                + "never stops it (see docs/how-to/kubernetes.md).")
+                + "never stops it (see docs/how-to/kubernetes.md). Change it with the tools that installed it, then run: \(Remedy.adopt)")
     }
 }
