@@ -207,6 +207,16 @@ import Testing
         #expect(plan.steps.map(\.action) == [.move("kv1"), .publish] && plan.impact == Impact(tolerance: 0))
     }
 
+    @Test func `a member that serves under an adopted unit is not moved`() throws {
+        let text = try Fixture.document(spec: "server: {engine: etcd, binary: /usr/bin/etcd}").text
+            .replacing("10.0.0.1,", with: "10.0.0.1, unit: etcd.service,")
+        let document = try InventoryDocument(parsing: text)
+        let view = try Fixture.view(of: Fixture.record { $0.inventory = document })
+        let moved = try InventoryDocument(
+            parsing: text.replacing("unit:", with: "peer: 2390, unit:").replacing("generation: 1", with: "generation: 2"))
+        #expect(try refusal { try ChangePlanner.plan(.init(inventory: moved.inventory), view) } == "UNIT")
+    }
+
     @Test func `stopped members are started before the membership changes`() throws {
         var view = try Fixture.view()
         view.stop("kv3")

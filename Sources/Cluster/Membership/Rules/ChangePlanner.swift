@@ -505,6 +505,14 @@ package struct ChangePlanner {
             throw Refusal("MEMBERS", "peer TLS cannot be switched on or off in a running cluster", "Revert spec.tls.peerCA.mode.")
         }
         if view.runs(at: host) { return append(.move(host.name)) }
+        // A member that is down may have its new address already, and the others must learn it.
+        if let unit = inventory.adoptedUnit(of: host.name), host.peerURL != member.peerURL,
+            host.isMonitoredOnly || healthy.contains(member.memberID)
+        {
+            throw Refusal(
+                "UNIT", "\(host.name) cannot move to \(host.peerURL), because Covey does not write the settings of \(unit)",
+                "Change that unit, and run etcdctl member update. Then", .adopt)
+        }
         let during = healthy.count { $0 != member.memberID } - (voters.count / 2 + 1)
         guard during >= 0 || voters.count <= 2 || !healthy.contains(member.memberID) else {
             throw Refusal(
