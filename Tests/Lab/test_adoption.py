@@ -170,6 +170,7 @@ def test_the_cluster_is_migrated_to_covey_and_back(testbed, adopted):
     applications = install_application("BindsTo")
     assert f"systemctl edit --full {APPLICATION}" in fleet.operate("migrate", "--to", "covey", status=3)
     assert install_application("Requires") == applications
+    fleet.operate("restart", "--soak", "0s")
     forward = migrate(testbed, "covey")
     for host in fleet.hosts:
         states = host.property(UNIT, "ActiveState"), host.property(ETCD, "ActiveState")

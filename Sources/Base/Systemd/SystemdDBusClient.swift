@@ -93,7 +93,10 @@ package final class InhibitorLock {
     package func start(_ unit: String) throws(DBusError) { try job("StartUnit", unit) }
     /// Units that have `Requires=` or `PartOf=` on it keep running, because nothing would start them again.
     package func stop(_ unit: String) throws(DBusError) { try job("StopUnit", unit, mode: "ignore-requirements") }
-    package func restart(_ unit: String) throws(DBusError) { try job("RestartUnit", unit) }
+    /// systemd also restarts those units, unless `alone` is set.
+    package func restart(_ unit: String, alone: Bool = false) throws(DBusError) {
+        try job("RestartUnit", unit, mode: alone ? "ignore-requirements" : "replace")
+    }
 
     /// Resets the unit's failed state, in which systemd may refuse to start it.
     package func resetFailed(_ unit: String) throws(DBusError) {

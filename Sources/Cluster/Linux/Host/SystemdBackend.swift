@@ -118,7 +118,8 @@ package final class SystemdBackend: ServiceBackend {
     package func restart(_ cluster: String) throws(SupervisorError) {
         try requireDedicatedUnit(cluster)
         let unit = try unit(cluster)
-        try withBus { bus throws(DBusError) in try bus.restart(unit) }
+        // A unit that does not run needs its own requirements started, such as its mounts.
+        try withBus { bus throws(DBusError) in try bus.restart(unit, alone: try bus.activeState(unit) == "active") }
     }
 
     package func setEnabled(_ cluster: String, _ on: Bool) throws(SupervisorError) {
