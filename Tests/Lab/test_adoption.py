@@ -120,6 +120,18 @@ def test_a_migration_notices_changes_of_the_adopted_unit(testbed, adopted):
 
 @under_load
 @pytest.mark.qualify("drills-etcd")
+def test_the_etcd_that_a_rebuilt_member_would_start_is_checked(testbed, adopted):
+    fleet, drop_in = testbed.cluster, f"/run/systemd/system/{ETCD}.d/copy.conf"
+    host = fleet.followers()[0]
+    binary = host.text("readlink", f"/proc/{host.property(ETCD, 'MainPID')}/exe")
+    host.run(["install", "-D", "-m", "644", "/dev/stdin", drop_in], input="[Service]\nExecStart=\nExecStart=/opt/copy/etcd\n")
+    sh(host, f"install -D {binary} /opt/copy/etcd; chmod a-x {binary}; systemctl daemon-reload")
+    assert "correct spec.server.binary" in fleet.operate("member", "rebuild", host.name, "--yes", status=3)
+    sh(host, f"rm -r {drop_in} /opt/copy; chmod a+x {binary}; systemctl daemon-reload")
+
+
+@under_load
+@pytest.mark.qualify("drills-etcd")
 @pytest.mark.parametrize("command", ["/opt/next/etcd", "/bin/sh -c 'exec /opt/next/etcd --max-wals=5'"], ids=["direct", "shell"])
 def test_the_etcd_that_the_adopted_unit_would_start_is_checked(testbed, adopted, command):
     fleet, drop_in = testbed.cluster, f"/run/systemd/system/{ETCD}.d/next.conf"

@@ -28,7 +28,10 @@ package struct PreflightChecks {
         var response = AgentPB.DescribeResponse(
             host: machine.name, version: ReleaseVersion.covey, machineId: firstLine("/etc/machine-id"), kernel: kernel,
             supervisor: machine.backend.name, wallClock: Int64(clamping: machine.runtime.wall))
-        if !request.binary.isEmpty { response.engineVersion = engineVersion(try adoptedBinary() ?? request.binary) }
+        if !request.binary.isEmpty {
+            // A start is tried for a new member, which runs under Covey's own unit.
+            response.engineVersion = engineVersion(try (request.triesStart ? nil : adoptedBinary()) ?? request.binary)
+        }
         response.binaryDigest = machine.packageDigest
         response.isUnpackaged = try !machine.perform { try machine.disk.entryExists(machine.paths.packageMarker) }
         response.isAgentOutdated = bestEffort { try machine.disk.linkTarget("/proc/self/exe") }?.hasSuffix(" (deleted)") == true

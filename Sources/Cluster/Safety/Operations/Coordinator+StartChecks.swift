@@ -65,17 +65,23 @@ extension Coordinator {
                 "Find the other process there (ss -ltnp), or choose other ports. To manage a running etcd cluster, use \(Remedy.adopt).")
         }
         if !lines.isEmpty { throw OperationError(.refused, text: lines.joined(separator: "\n")) }
-        if !onlyAddresses { try await checkInstalledEtcdFits(on: names, inventory) }
+        if !onlyAddresses { try await checkInstalledEtcdFits(on: names, inventory, areNew: true) }
     }
 
     /// A package upgrade changes the etcd that a host starts next. One that skips a minor version can crash all other members.
-    func checkInstalledEtcdFits(on names: [String], _ inventory: Inventory) async throws(OperationError) {
+    func checkInstalledEtcdFits(on names: [String], _ inventory: Inventory, areNew: Bool = false) async throws(OperationError) {
         guard let binary = inventory.installedBinary, !names.isEmpty, reader.record?.activeMembership != nil else { return }
         let running = await reader.probeMembers().members.compactMapValues { $0.facts?.version }
         let cluster = await agents.clusterVersion(running.keys.sorted())
         for name in names {
-            let installed = try await agents.describe(name, binary: binary, environment.runtime).facts.engineVersion
-            // The checks of the host explain a missing binary.
+            let request = AgentPB.DescribeRequest(binary: binary, triesStart: areNew)
+            let response: AgentPB.DescribeResponse = try await agents.call(name, RPC.Agent.describe, request)
+            let installed = response.sanitized.engineVersion
+            // Otherwise the checks of the host explain a missing binary.
+            if areNew, installed.isEmpty, reader.record?.inventory.inventory.adoptedUnit(of: name) != nil {
+                throw OperationError(
+                    .refused, text: "ENGINE: \(binary) on \(name) is not a working etcd. Install it there, or correct spec.server.binary")
+            }
             if let conflict = EngineMigrationCheck.conflict(of: [name: installed], with: Array(running.values), cluster: cluster) {
                 throw OperationError(.refused, text: "ENGINE: \(conflict)")
             }
