@@ -120,6 +120,16 @@ def test_a_migration_notices_changes_of_the_adopted_unit(testbed, adopted):
 
 @under_load
 @pytest.mark.qualify("drills-etcd")
+def test_no_upgrade_installs_an_etcd_that_the_adopted_unit_would_not_run(testbed, adopted):
+    fleet = testbed.cluster
+    text = fleet.inventory.read_text()
+    fleet.inventory.write_text(text.replace("engine: etcd", "engine: etcd, artifact: {file: /usr/bin/etcd, allowUnsigned: true}"))
+    assert "would not run" in fleet.operate("upgrade", status=3)
+    fleet.inventory.write_text(text)
+
+
+@under_load
+@pytest.mark.qualify("drills-etcd")
 def test_the_etcd_that_a_rebuilt_member_would_start_is_checked(testbed, adopted):
     fleet, drop_in = testbed.cluster, f"/run/systemd/system/{ETCD}.d/copy.conf"
     host = fleet.followers()[0]

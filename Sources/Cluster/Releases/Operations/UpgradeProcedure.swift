@@ -26,6 +26,13 @@ package struct UpgradeProcedure: Procedure {
         if !isResuming { try coordinator.checkFileIsCurrent() }
         try coordinator.checking { try view.checkEngine(of: target.inventory, on: view.agents.keys.sorted()) }
         if !isResuming { try coordinator.checkFileChanges(only: ["spec.server.artifact", "spec.server.version"], view) }
+        for host in target.inventory.voters {
+            guard target.inventory.artifact.file != nil, let unit = target.inventory.adoptedUnit(of: host.name) else { continue }
+            throw OperationError(
+                .refused,
+                text: "UNIT: \(unit) on \(host.name) would not run spec.server.artifact.file.\nLeave that out, upgrade the etcd that the "
+                    + "units start, and run: \(Remedy.restart(host: nil).command(file: coordinator.file))")
+        }
         // Mixed versions are expected in a partly completed upgrade.
         let isBegun = isResuming || Set((view.ledger?.voters ?? []).compactMap { view.agents[$0.name]?.runningRelease }).count > 1
         let checks = SafetyCheck.change.filter { !isBegun || $0 != .version }
