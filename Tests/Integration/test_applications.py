@@ -1475,40 +1475,40 @@ def test_a_restore_under_etcd_leaves_no_watch_that_only_the_old_users_allowed(en
     operator.covey("apply", "--yes", "--soak=0s")
 
     def spy():
-        """Returns whether it has received an event."""
         request, response = env.methods["/etcdserverpb.Watch/Watch"]
         create = request(create_request={"key": b"/gone/secret"}).SerializeToString()
         while not is_restored.wait(0.02):
             responses = channel.unary_stream("/etcdserverpb.Watch/Watch")(create, timeout=300)
             with contextlib.suppress(grpc.RpcError):
                 for one in map(response.FromString, responses):
-                    if one.events:
-                        return True
-                    if one.canceled:
+                    events.extend(one.events)
+                    if one.events or one.canceled:
                         responses.cancel()
                         break
-        return False
 
-    channel = gone.channel(options=[(f"grpc.{name}_reconnect_backoff_ms", 100) for name in ("initial", "max")])
-    with channel, ThreadPoolExecutor(1) as pool:
-        has_seen = pool.submit(spy)
-        try:
-            # A signal can arrive too late to interrupt the restore.
-            for _ in range(5):
-                restore = operator.start("restore", "old.db", "--yes")
-                if is_aborted:
-                    restore.wait_for("n1 is running")
-                    restore.send(signal.SIGINT)
-                if restore.popen.wait() != 0 or not is_aborted:
-                    break
-            assert restore.popen.returncode == (4 if is_aborted else 0), restore.output
+    events, channel = [], gone.channel(options=[(f"grpc.{name}_reconnect_backoff_ms", 100) for name in ("initial", "max")])
+    # grpcio can lose a call whose connection closes, and then ignores even its deadline.
+    thread = threading.Thread(target=spy, daemon=True)
+    thread.start()
+    try:
+        # A signal can arrive too late to interrupt the restore.
+        for _ in range(5):
+            restore = operator.start("restore", "old.db", "--yes")
             if is_aborted:
-                operator.covey("op", "abort")
-                operator.covey("apply", "--yes", "--soak=0s")
-        finally:
-            is_restored.set()
-        operator.ctl("put", "/gone/secret", "1")
-        assert not has_seen.result() and "UNTIL THE RECOVERY ENDS" in restore.output
+                restore.wait_for("n1 is running")
+                restore.send(signal.SIGINT)
+            if restore.popen.wait() != 0 or not is_aborted:
+                break
+        assert restore.popen.returncode == (4 if is_aborted else 0), restore.output
+        if is_aborted:
+            operator.covey("op", "abort")
+            operator.covey("apply", "--yes", "--soak=0s")
+        assert thread.is_alive()
+    finally:
+        is_restored.set()
+    operator.ctl("put", "/gone/secret", "1")
+    thread.join(60)
+    assert not events and "UNTIL THE RECOVERY ENDS" in restore.output
 
 
 @long
