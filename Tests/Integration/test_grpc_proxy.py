@@ -263,6 +263,27 @@ def test_cancelled_watches_end_and_an_idle_proxy_sleeps(covey, member, directory
     proxy.stop()
 
 
+def stub(channel, methods, method):
+    """Returns a function that makes a unary call."""
+    request, response = methods["/etcdserverpb." + method]
+    call = channel.unary_unary("/etcdserverpb." + method, request.SerializeToString, response.FromString)
+    return lambda metadata=(), **fields: call(request(**fields), timeout=60, metadata=metadata)
+
+
+def test_a_client_learns_that_its_token_is_outdated(env, covey, directory, methods):
+    key = pathlib.Path(directory, "key")
+    key.write_text("a secret of thirty-two characters")
+    member = Server(env.server, ["--bcrypt-cost=4", "--auth-token=jwt,sign-method=HS256,priv-key=%s" % key])
+    with grpc.insecure_channel(Proxy(covey, member.url, directory).address) as channel:
+        stub(channel, methods, "Auth/UserAdd")(name="root", password="secret")
+        stub(channel, methods, "Auth/UserGrantRole")(user="root", role="root")
+        stub(channel, methods, "Auth/AuthEnable")()
+        token = [("token", stub(channel, methods, "Auth/Authenticate")(name="root", password="secret").token)]
+        stub(channel, methods, "Auth/RoleAdd")(token, name="unrelated")
+        with pytest.raises(grpc.RpcError, match="revision of auth store is old"):
+            stub(channel, methods, "KV/Put")(token, key=b"key")
+
+
 def test_tls(covey, etcd35, directory):
     def openssl(*args):
         subprocess.run(["openssl"] + list(args), check=True, capture_output=True, cwd=directory)

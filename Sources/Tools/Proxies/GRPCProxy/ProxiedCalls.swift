@@ -48,7 +48,8 @@ final class ProxiedUnaryCall: CallResponseSink, CallCancellationObserver {
         guard !isOver else { return }
         if result.status.isOK, let response { return reply(response) }
         let endpoints = proxy.pool.endpointCount
-        let decision = RetryPolicy.decide(result, isSafe: isSafe, hasCredentials: false, endpoints: endpoints)
+        // Only the client can renew its token, so it must see the refusal of an old one.
+        let decision = RetryPolicy.decide(result, isSafe: isSafe, hasCredentials: true, endpoints: endpoints)
         if decision == .retry, attempt < RetryPolicy.attemptsMax {
             request.avoiding = result.link
             let pause = RetryPolicy.backoff(beforeAttempt: attempt + 1, endpoints: endpoints)
