@@ -439,6 +439,21 @@ def test_cancelling_a_large_json_response_spares_the_other_calls_on_its_connecti
         request(connection, 3, key=b64("absent"))
 
 
+def test_unread_responses_make_a_member_refuse_only_ranges(scenario):
+    node = scenario.cluster(1)[1]
+    node.put("large", "x" * 1_000_000)
+
+    def is_refused(method, **fields):
+        stream = connection.open("/etcdserverpb." + method)
+        connection.send(HTTP2.DATA, HTTP2.END_STREAM, stream, HTTP2.message(node.type(method)(**fields).SerializeToString()))
+        return next(frame for frame in iter(connection.read, None) if frame[2] == stream)[0] == HTTP2.RESET
+
+    with HTTP2(socket.create_connection((node.host, CLIENT_PORT), timeout=60), settings={4: 10}) as connection:
+        assert any(is_refused("KV/Range", key=b"large") for _ in range(100))
+        assert not is_refused("KV/Put", key=b"written")
+        until("the write is applied", lambda: node.get("written") is not None)
+
+
 def test_ctl_waits_for_a_lock_through_an_election(scenario):
     c = scenario.cluster(2)
     lease = new_lease(c[1])

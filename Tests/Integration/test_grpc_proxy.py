@@ -6,6 +6,7 @@ import pathlib
 import queue
 import re
 import signal
+import socket
 import ssl
 import subprocess
 import threading
@@ -17,6 +18,7 @@ import pytest
 
 from harness.addresses import free_ports
 from harness.checks import expect
+from harness.http2 import HTTP2
 from harness.server import UNLIMITED, Server, becomes_true, launch
 
 pytestmark = [pytest.mark.background, pytest.mark.thorough]
@@ -282,6 +284,19 @@ def test_a_client_learns_that_its_token_is_outdated(env, covey, directory, metho
         stub(channel, methods, "Auth/RoleAdd")(token, name="unrelated")
         with pytest.raises(grpc.RpcError, match="revision of auth store is old"):
             stub(channel, methods, "KV/Put")(token, key=b"key")
+
+
+def test_a_frozen_client_does_not_lock_out_the_others(covey, member, directory, methods):
+    proxy = Proxy(covey, member.url, directory)
+    create = methods["/etcdserverpb.Watch/Watch"][0](create_request=dict(key=b"watched")).SerializeToString()
+    with HTTP2(socket.create_connection(("127.0.0.1", proxy.port), timeout=60)) as frozen, grpc.insecure_channel(proxy.address) as channel:
+        for _ in range(20):
+            stream = frozen.open("/etcdserverpb.Watch/Watch")
+            frozen.send(HTTP2.DATA, 0, stream, HTTP2.message(create))
+            assert any(frame[0] == HTTP2.DATA and frame[2] == stream for frame in iter(frozen.read, None))
+        for _ in range(400):
+            stub(channel, methods, "KV/Put")(key=b"watched", value=bytes(50_000))
+        assert stub(channel, methods, "KV/Range")(key=b"watched").count == 1
 
 
 def test_tls(covey, etcd35, directory):

@@ -246,7 +246,6 @@ extension ServerSession {
         reading.emptyFrames = 0
         let slot = begin(streamID)
         guard decodeHead(slot, block) else { return }
-        guard queuedBytes <= limits.queuedBytesMax else { return resetStream(slot, HTTP2ErrorCode.refusedStream) }
         let stream = unsafe streams.pointer(slot)
         let serial = unsafe stream.pointee.serial
         unsafe stream.pointee.isStarted = true

@@ -49,9 +49,14 @@ extension ServerSession {
     /// Adds the bytes that the owner has newly queued to the session's `queuedBytes`.
     @inline(__always)
     private func count(_ stream: UnsafeMutablePointer<ServerStream>) {
-        let now = unsafe stream.pointee.queuedBytes
-        unsafe queuedBytes += now - stream.pointee.counted
-        unsafe stream.pointee.counted = now
+        unsafe count(stream.pointee.queuedBytes - stream.pointee.counted, of: stream)
+    }
+
+    @inline(__always)
+    func count(_ bytes: Int, of stream: UnsafeMutablePointer<ServerStream>) {
+        unsafe stream.pointee.counted += bytes
+        queuedBytes += bytes
+        if unsafe stream.pointee.isStreaming { streamingBytes += bytes }
     }
 
     /// Adds the stream to the send queue, unless it is already queued.
@@ -182,8 +187,7 @@ extension ServerSession {
             unsafe stream.pointee.sendWindow -= count
             sendWindow -= count
             unsafe stream.pointee.outboundStart += count
-            unsafe stream.pointee.counted -= count
-            queuedBytes -= count
+            unsafe self.count(-count, of: stream)
             if unsafe stream.pointee.wantsWritable && waiting - count <= limits.lowWater {
                 unsafe stream.pointee.wantsWritable = false
                 unsafe drainedStreams.append((slot, stream.pointee.serial))

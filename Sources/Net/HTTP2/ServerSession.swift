@@ -40,8 +40,6 @@ package final class ServerSession {
         package var continuationsMax = 8
         /// The low watermark: a writer that was paused by backpressure resumes when the send queue has drained to this many bytes.
         package var lowWater = 32 * 1024
-        /// The maximum number of queued response bytes across all streams. Above it, new requests get REFUSED_STREAM, so clients can retry.
-        package var queuedBytesMax = 64 << 20
         /// The burst and rate limits for stream resets. They tolerate a client whose calls all time out together; a client that only resets
         /// streams gets GOAWAY.
         package var resetBurst: UInt64 = 20_000
@@ -81,6 +79,8 @@ package final class ServerSession {
     package private(set) var openStreams = 0
     /// The total number of unsent response body bytes of all streams.
     package internal(set) var queuedBytes = 0
+    /// The part of them that belongs to streams with `isStreaming`.
+    package internal(set) var streamingBytes = 0
     /// The highest accepted stream ID. Streams that the peer opens after a GOAWAY are ignored, and do not count.
     package private(set) var highestStreamID: Int32 = 0
     var highestSeenID: Int32 = 0
@@ -213,7 +213,7 @@ package final class ServerSession {
     func close(_ slot: Int, _ errorCode: UInt32) {
         unsafe owner.streamClosed(slot, errorCode: errorCode)
         let stream = unsafe streams.pointer(slot)
-        queuedBytes -= unsafe stream.pointee.counted
+        unsafe count(-stream.pointee.counted, of: stream)
         // The stream's unprocessed bytes are discarded, so credit them to the connection. (Bytes that arrive later are credited then.)
         var left = unsafe stream.pointee.received - stream.pointee.consumed
         if reading.dataSlot == slot {

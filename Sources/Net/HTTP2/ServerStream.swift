@@ -58,6 +58,8 @@ package struct ServerStream {
     var outboundStart = 0
     /// This stream's share of the session's `queuedBytes`.
     var counted = 0
+    /// The owner sets this before it queues anything, for a stream that its client may leave unread for long.
+    package var isStreaming = false
     package internal(set) var headSent = false
     /// The response head, until it is sent.
     var pendingHead = PendingHead.none
@@ -135,6 +137,7 @@ package struct ServerStream {
         if !outbound.isEmpty { outbound.removeAll(keepingCapacity: outbound.capacity <= 4096) }
         outboundStart = 0
         counted = 0
+        isStreaming = false
         headSent = false
         pendingHead = .none
         if !headBlock.isEmpty { headBlock.removeAll(keepingCapacity: headBlock.capacity <= 4096) }

@@ -584,16 +584,6 @@ private final class Nghttp2TestClient: ClientSessionOwner {
         #expect(echo.exchange(.call(7)).isEmpty && echo.events.last == "start 7 /x")
     }
 
-    @Test func `new requests are refused while too much output is queued`() {
-        var limits = ServerSession.Limits()
-        limits.queuedBytesMax = 1000
-        let echo = EchoSessionOwner.greeted(limits, Frame.setting(4, 0))
-        _ = echo.exchange(.call(1), .message(1, [UInt8](repeating: 0, count: 1200)))
-        #expect(echo.exchange(.call(3)).map(\.number) == [7])
-        _ = echo.exchange(Frame(.windowUpdate, stream: 1, Frame.be32(5000)))
-        #expect(echo.exchange(.call(5)).isEmpty && echo.events.last == "start 5 /x")
-    }
-
     @Test func `resets are counted, also those that the peer provokes`() {
         var limits = ServerSession.Limits()
         (limits.resetBurst, limits.resetsPerSecond) = (10, 0)

@@ -67,6 +67,13 @@ final class HTTP2Exchange: ServerSessionOwner {
         guard route >= 0 else {
             return responder.finish(call(slot), context.router.unknown(session.withStream(slot) { Array($0.path) }))
         }
+        // Only reads are refused, which clients retry. Streams do not count: a proxy's client that is frozen would lock out all others.
+        if session.queuedBytes - session.streamingBytes > context.limits.unreadResponsesMax,
+            session.withStream(slot, { $0.path.elementsEqual("/etcdserverpb.KV/Range".utf8) })
+        {
+            session.withStream(slot) { $0.trailers = ServerStream.Trailers.none }
+            return session.resetStream(slot, HTTP2ErrorCode.refusedStream)
+        }
         context.metrics.started(route, serial: session.withStream(slot) { $0.serial })
         guard isPost else {
             return responder.finish(call(slot), GRPCStatus(.internal, "the method of a gRPC call must be POST"))
@@ -77,6 +84,7 @@ final class HTTP2Exchange: ServerSessionOwner {
             let deadline = session.withStream(slot) { stream in
                 // The handler starts without waiting for a first message, because there may be none.
                 stream.tag = 1
+                stream.isStreaming = true
                 return stream.deadline
             }
             let handler = open(CallContext(call: call, deadline: deadline, source: .local(responder)))

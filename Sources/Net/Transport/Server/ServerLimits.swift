@@ -20,6 +20,8 @@ package struct ServerLimits: Sendable {
     package var unfinishedBytesPerConnectionMax = 48 << 20
     /// The total size of the large messages that one connection may send concurrently. A single message may exceed it.
     package var largeMessagesMax = 24 << 20
+    /// While a connection has more unread bytes in the responses of unary calls, its ranges are refused.
+    package var unreadResponsesMax = 64 << 20
     /// The limit for response bytes that clients have not read, across all connections of the loop.
     package var unsentBytesMax = 512 << 20
     /// The base timeout for receiving a whole message or body. It is extended by a second for each 16 KiB received.
