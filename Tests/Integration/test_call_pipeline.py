@@ -357,6 +357,7 @@ def test_a_write_that_its_client_gave_up_is_not_proposed_later(scenario):
     for method, fields in (
         ("KV/Put", dict(key=b"grpc")), ("KV/DeleteRange", dict(key=b"kept")), ("/v3lockpb.Lock/Unlock", dict(key=held)),
         (LOCK, dict(name=b"other", lease=lease)), ("Auth/RoleAdd", dict(name="role")),
+        ("KV/Compact", dict(revision=revision, physical=True)),
     ):
         with pytest.raises(grpc.RpcError):
             node.call(method, seconds=0.2, **fields)
@@ -366,6 +367,7 @@ def test_a_write_that_its_client_gave_up_is_not_proposed_later(scenario):
     c[2].resume()
     c.ready()
     assert node.put("later", "1").header.revision == revision + 1 and not node.call("Auth/RoleList").roles
+    node.call("KV/Range", key=b"kept", revision=1)
 
 
 def test_a_write_that_was_given_up_at_a_member_that_started_without_a_quorum_is_dropped(scenario):

@@ -42,7 +42,7 @@ package final class KVService {
         methods.add("/etcdserverpb.KV/Txn") { [unowned self] caller, message, reply in txn(caller, message, reply) }
         methods.add("/etcdserverpb.KV/Compact", for: .compactor, CompactionRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
-            member.proposals.add(request, identity: identity, request.physical ? afterCompaction(reply) : reply)
+            member.proposals.add(request, identity: identity, request.physical ? afterCompaction(reply).bound(to: reply) : reply)
         }
         methods.add(stream: "/etcdserverpb.KV/RangeStream") { [unowned self] caller, outlet in
             RangeStream(member, longReads, limiter, caller, outlet)

@@ -192,6 +192,7 @@ package final class MaintenanceService {
         var request = MembershipPB.DowngradeInfoSetRequest()
         request.enabled = enabled
         request.ver = target
-        member.proposals.add(request, .body { [unowned self] result in member.respond(reply, result.map { _ in response.encoded() }) })
+        let applied = Reply.body { [unowned self] result in member.respond(reply, result.map { _ in response.encoded() }) }
+        member.proposals.add(request, applied.bound(to: reply))
     }
 }
