@@ -66,6 +66,8 @@ public struct ClientConfiguration: Sendable {
     /// reject pings that are less than five seconds apart.
     public var keepaliveInterval: Duration = .seconds(10)
     package var keepaliveFloor: Duration = .seconds(10)
+    /// Lets tests use up a connection.
+    package var callsPerConnectionMax: Int?
     /// A connection is closed if a keep-alive ping is not acknowledged within this time.
     public var keepaliveTimeout: Duration = .seconds(6)
     /// The minimum and maximum reconnect backoff. The delay grows by a factor of 1.6 per failure, with 20 % jitter.

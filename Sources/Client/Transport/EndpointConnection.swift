@@ -100,6 +100,7 @@ final class EndpointConnection: GRPCClientConnectionOwner {
         settings.connectTimeout = pool.configuration.connectTimeout.nanoseconds
         settings.keepaliveTime = keepaliveTime
         settings.keepaliveTimeout = pool.configuration.keepaliveTimeout.nanoseconds
+        settings.callsMax = pool.configuration.callsPerConnectionMax ?? settings.callsMax
         settings.receiveBytesMax = pool.configuration.receiveBytesMax
         var tls: TLSSession?
         if endpoint.isSecure ?? (pool.configuration.tls != nil) {

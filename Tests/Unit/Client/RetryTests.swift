@@ -76,6 +76,15 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(error?.status == EtcdError.notSupportedForLearner)
     }
 
+    @Test func `a connection is replaced before its stream IDs are used up`() async throws {
+        let server = ScriptedServer()
+        defer { server.stop() }
+        let client = try client([server]) { $0.callsPerConnectionMax = 2 }
+        defer { client.close() }
+        for _ in 0..<5 { _ = try await client.kv.put(PutRequest(key: [1])) }
+        #expect(server.calls(RPC.KV.put) == 5 && server.with { $0.clients.count } == 3)
+    }
+
     @Test func `only read-only transactions are retried`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }

@@ -31,6 +31,8 @@ final class ScriptedServer: Sendable {
         /// The `:authority` of the last call.
         var ca = ""
         var timeouts: [String] = []
+        /// The client addresses of the unary calls.
+        var clients: Set<String?> = []
         var cancelled = 0
         var isServing = true
         /// The token calls must have; nil: any.
@@ -168,8 +170,9 @@ private final class ScriptedService: CallCancellationObserver {
         _ router: GRPCRouter, _ method: MethodDescriptor, needsToken: Bool = true, _ response: @escaping (RawSpan) -> [UInt8]
     ) {
         router.unary(method.path) { [self] context, message in
-            let token = context.metadataText("token")
+            let (token, client) = (context.metadataText("token"), server.address(of: context.call))
             let (step, wanted) = owner.with { script -> (ScriptedServer.Step?, String?) in
+                script.clients.insert(client)
                 script.calls[method.path, default: 0] += 1
                 if context.deadline != 0 { script.timeouts.append(method.path) }
                 let step = script.steps[method.path]?.first

@@ -15,6 +15,7 @@ extension GRPCClientConnection {
         let call = GRPCClientCall(connection: self, receiver: receiver, receiveBytesMax: settings.receiveBytesMax)
         guard let slot = session.request(request, object: call) else { return nil }
         call.slot = slot
+        countCall()
         dialler.markDirty(self)
         return call
     }

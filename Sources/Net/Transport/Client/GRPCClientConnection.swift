@@ -35,6 +35,7 @@ package final class GRPCClientConnection: EventHandler {
     /// The reason for closing, set once. The calls and the owner are notified at the next flush.
     private var closing: GRPCStatus?
     private var goAwayText = ""
+    private var callCount = 0
     private var timer: TimerID?
     private var lastRead: UInt64 = 0
     private var pingSentAt: UInt64 = 0
@@ -193,7 +194,8 @@ package final class GRPCClientConnection: EventHandler {
         guard state != .closed, state != .connecting || closing != nil else { return }
         if closing == nil || state != .connecting { writeOut() }
         if closing == nil && session.isFinished { lost("the HTTP/2 session ended") }
-        if closing == nil && session.isOver { fail(GRPCStatus(.unavailable, "the connection is draining")) }
+        let isUsedUp = callCount >= settings.callsMax && session.openStreams == 0
+        if closing == nil && (session.isOver || isUsedUp) { fail(GRPCStatus(.unavailable, "the connection is draining")) }
         if let closing { return finish(closing) }
         updateInterest()
     }
@@ -340,6 +342,13 @@ package final class GRPCClientConnection: EventHandler {
         timer = nil
         scheduleKeepalive()
         owner?.connectionReady(self)
+    }
+
+    func countCall() {
+        callCount += 1
+        guard callCount == settings.callsMax else { return }
+        state = .draining
+        owner?.connectionDraining(self, tooManyPings: false)
     }
 
     func handleGoAway(errorCode: UInt32, text: String) {

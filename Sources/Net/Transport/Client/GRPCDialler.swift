@@ -32,6 +32,8 @@ package final class GRPCDialler {
         package var keepaliveTimeout: UInt64 = 6_000_000_000
         /// Ping the server even when no calls are open.
         package var keepaliveWithoutCalls = false
+        /// The connection drains after this many calls, because HTTP/2 has only 2^30 stream IDs for them.
+        package var callsMax = 1 << 29
         package var sendBytesMax = Int(Int32.max)
         package var receiveBytesMax = Int(Int32.max)
 
