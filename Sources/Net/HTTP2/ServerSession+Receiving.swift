@@ -496,7 +496,10 @@ extension ServerSession {
         guard header.length == 4 else { return fail(HTTP2ErrorCode.frameSizeError, "RST_STREAM") }
         guard isKnown(header.streamID) else { return fail(HTTP2ErrorCode.protocolError, "RST_STREAM of an idle stream") }
         guard let slot = index[header.streamID] else { return }
-        guard resets.tryConsume() else { return fail(HTTP2ErrorCode.enhanceYourCalm, "too many streams were reset") }
+        // Clients end watches and lease renewals this way. Waiting for a response first makes it as slow as any other call.
+        guard withStream(slot, { $0.headSent }) || resets.tryConsume() else {
+            return fail(HTTP2ErrorCode.enhanceYourCalm, "too many streams were reset")
+        }
         close(slot, payload.word(at: 0))
     }
 

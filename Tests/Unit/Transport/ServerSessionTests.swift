@@ -600,6 +600,17 @@ private final class Nghttp2TestClient: ClientSessionOwner {
         }
     }
 
+    @Test func `a reset after the response has begun is not counted`() {
+        var limits = ServerSession.Limits()
+        (limits.resetBurst, limits.resetsPerSecond) = (1, 0)
+        let echo = EchoSessionOwner.greeted(limits, Frame.setting(4, 1))
+        for stream: UInt32 in [1, 3, 5] {
+            _ = echo.exchange(.call(stream), .message(stream, [1, 2, 3]))
+            #expect(echo.session.openStreams == 1)
+            #expect(echo.exchange(Frame(.reset, stream: stream, Frame.be32(8))).isEmpty)
+        }
+    }
+
     @Test func `a thousand acknowledgements may wait, not one more`() {
         let ping = Frame(.ping, [1, 2, 3, 4, 5, 6, 7, 8])
         for count in [1000, 1001] {
