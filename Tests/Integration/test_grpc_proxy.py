@@ -265,7 +265,7 @@ def test_cancelled_watches_end_and_an_idle_proxy_sleeps(covey, member, directory
     proxy.stop()
 
 
-def stub(channel, methods, method):
+def unary(channel, methods, method):
     """Returns a function that makes a unary call."""
     request, response = methods["/etcdserverpb." + method]
     call = channel.unary_unary("/etcdserverpb." + method, request.SerializeToString, response.FromString)
@@ -277,13 +277,13 @@ def test_a_client_learns_that_its_token_is_outdated(env, covey, directory, metho
     key.write_text("a secret of thirty-two characters")
     member = Server(env.server, ["--bcrypt-cost=4", "--auth-token=jwt,sign-method=HS256,priv-key=%s" % key])
     with grpc.insecure_channel(Proxy(covey, member.url, directory).address) as channel:
-        stub(channel, methods, "Auth/UserAdd")(name="root", password="secret")
-        stub(channel, methods, "Auth/UserGrantRole")(user="root", role="root")
-        stub(channel, methods, "Auth/AuthEnable")()
-        token = [("token", stub(channel, methods, "Auth/Authenticate")(name="root", password="secret").token)]
-        stub(channel, methods, "Auth/RoleAdd")(token, name="unrelated")
+        unary(channel, methods, "Auth/UserAdd")(name="root", password="secret")
+        unary(channel, methods, "Auth/UserGrantRole")(user="root", role="root")
+        unary(channel, methods, "Auth/AuthEnable")()
+        token = [("token", unary(channel, methods, "Auth/Authenticate")(name="root", password="secret").token)]
+        unary(channel, methods, "Auth/RoleAdd")(token, name="unrelated")
         with pytest.raises(grpc.RpcError, match="revision of auth store is old"):
-            stub(channel, methods, "KV/Put")(token, key=b"key")
+            unary(channel, methods, "KV/Put")(token, key=b"key")
 
 
 def test_a_frozen_client_does_not_lock_out_the_others(covey, member, directory, methods):
@@ -295,8 +295,8 @@ def test_a_frozen_client_does_not_lock_out_the_others(covey, member, directory, 
             frozen.send(HTTP2.DATA, 0, stream, HTTP2.message(create))
             assert any(frame[0] == HTTP2.DATA and frame[2] == stream for frame in iter(frozen.read, None))
         for _ in range(400):
-            stub(channel, methods, "KV/Put")(key=b"watched", value=bytes(50_000))
-        assert stub(channel, methods, "KV/Range")(key=b"watched").count == 1
+            unary(channel, methods, "KV/Put")(key=b"watched", value=bytes(50_000))
+        assert unary(channel, methods, "KV/Range")(key=b"watched").count == 1
 
 
 def test_tls(covey, etcd35, directory):
