@@ -602,7 +602,8 @@ private final class Nghttp2TestClient: ClientSessionOwner {
 
     @Test func `a reset after the response has begun is not counted`() {
         var limits = ServerSession.Limits()
-        (limits.resetBurst, limits.resetsPerSecond) = (1, 0)
+        limits.resetBurst = 1
+        limits.resetsPerSecond = 0
         let echo = EchoSessionOwner.greeted(limits, Frame.setting(4, 1))
         for stream: UInt32 in [1, 3, 5] {
             _ = echo.exchange(.call(stream), .message(stream, [1, 2, 3]))
