@@ -146,6 +146,23 @@ def test_certificates_from_a_command(env, directory):
     cluster.replace_n3()
 
 
+@pytest.mark.thorough
+def test_a_member_on_all_addresses_needs_only_its_advertised_one_in_the_certificate(env, directory):
+    cluster = IssuerDeployment(env, directory)
+    ca = create_ca(cluster.pki / "client-ca")
+    ca.issue(cluster.pki / "client", "/CN=root")
+    for host in cluster.hosts:
+        cluster.operator.edit("address: %s," % host.address, "address: %s, clientListen: [0.0.0.0]," % host.address)
+        for role in ROLES:
+            write_private(cluster.bundle(host, role), ca.certificate.read_text())
+        files = cluster.bundle(host, "client").parent
+        ca.issue(files / "client", "/CN=root", days=60)
+        ca.issue(files / "server", "/CN=" + host.name, ["IP:" + host.address], days=60)
+        ca.issue(files / "peer", "/CN=" + host.name, ["IP:" + host.address, "IP:127.0.0.1"], days=60)
+    cluster.bootstrap()
+    cluster.replace_n3()
+
+
 @pytest.mark.qualify("operations-trust")
 def test_a_renewal_from_a_peer_ca_that_the_others_do_not_trust_is_reported(env, directory):
     cluster = IssuerDeployment(env, directory)

@@ -24,10 +24,11 @@ package final class MemberClient: Sendable {
         private let loop: EventLoopBound<EventLoop>
         private let mailbox: EventLoopMailbox
 
-        init(_ credentials: TLSCredentials) throws(SystemError) {
+        init(_ credentials: TLSCredentials, serverName: String) throws(SystemError) {
             let loop = try EventLoop()
             (self.loop, mailbox) = (EventLoopBound(loop), loop.mailbox)
-            (client, stamp) = (MemberHTTPClient(lazilyOn: loop, credentials), credentials.stamp)
+            client = MemberHTTPClient(lazilyOn: loop, credentials, serverName: serverName)
+            stamp = credentials.stamp
             BackgroundThread(name: "member-pages") { [loop = self.loop] in loop.value.run() }.detach()
         }
 
@@ -55,6 +56,7 @@ package final class MemberClient: Sendable {
     private let deniedAccess = Mutex<String?>(nil)
     private let silentPeers = Mutex(SilentPeers())
 
+    /// `address` is only the route: the certificate must be valid for the host's advertised address, as it must be for every client.
     /// Only the agent that `isOwn` reports the member's clients and users.
     package init(
         host: Inventory.Host, address: String, credentials: TLSCredentials, login: (user: String, password: String)? = nil,
@@ -62,9 +64,11 @@ package final class MemberClient: Sendable {
     ) {
         self.isOwn = isOwn
         (self.host, self.address, self.credentials) = (host, address, credentials)
-        let anonymous = GRPCChannel(address: address, port: host.clientPort, credentials: credentials)
-        self.anonymous = anonymous
-        channel = login == nil ? anonymous : GRPCChannel(address: address, port: host.clientPort, credentials: credentials, login: login)
+        func connect(as login: (user: String, password: String)?) -> GRPCChannel {
+            GRPCChannel(address: address, port: host.clientPort, serverName: host.address, credentials: credentials, login: login)
+        }
+        anonymous = connect(as: nil)
+        channel = login == nil ? anonymous : connect(as: login)
     }
 
     /// Closes the connections once their calls have ended.
@@ -272,7 +276,9 @@ package final class MemberClient: Sendable {
         if let open = pages.withLock({ $0 }), open.stamp == credentials.stamp {
             connection = open
         } else {
-            do throws(SystemError) { connection = try PageConnection(credentials) } catch { throw OperationError(error) }
+            do throws(SystemError) { connection = try PageConnection(credentials, serverName: host.address) } catch {
+                throw OperationError(error)
+            }
             pages.withLock { $0 = connection }
         }
         defer { withExtendedLifetime(connection) {} }

@@ -25,6 +25,7 @@ package final class MemberHTTPClient: @unchecked Sendable {
     private let mailbox: EventLoopMailbox
     private let credentials: TLSCredentials
     private let source: SourceAddress?
+    private let serverName: String
     private var client: HTTP1Client?
 
     /// Fails when the certificates cannot be read.
@@ -34,9 +35,10 @@ package final class MemberHTTPClient: @unchecked Sendable {
     }
 
     /// Loads the certificates at the first request, because they may not exist yet. A peer port compares `source`, the local address,
-    /// with the certificate.
-    package init(lazilyOn loop: EventLoop, _ credentials: TLSCredentials, from source: SourceAddress? = nil) {
+    /// with the certificate. `serverName` is the name that the server's certificate must have; if empty, the host of each request.
+    package init(lazilyOn loop: EventLoop, _ credentials: TLSCredentials, from source: SourceAddress? = nil, serverName: String = "") {
         self.source = source
+        self.serverName = serverName
         self.loop = loop
         self.credentials = credentials
         mailbox = loop.mailbox
@@ -49,6 +51,7 @@ package final class MemberHTTPClient: @unchecked Sendable {
             var configuration = TLSConfiguration.client(
                 trustedCA: credentials.trustedCA, certificate: credentials.certificate, key: credentials.key)
             configuration.applicationProtocols = ["http/1.1"]
+            configuration.serverName = serverName
             context = try TLSContext(configuration)
         }
         var limits = HTTP1Client.Limits()
