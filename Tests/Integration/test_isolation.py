@@ -41,9 +41,10 @@ def increase(counter):
 
 
 @contextlib.contextmanager
-def proxy(scenario, host, kind, endpoint, *flags):
-    args = scenario.env.commands["covey"] + [
-        kind, "start", "--endpoints", endpoint, "--listen-addr", "%s:%d" % (host, PROXY_PORT), *flags]
+def proxy(scenario, host, kind, endpoint, *flags, prefix=()):
+    args = [
+        *prefix, *scenario.env.commands["covey"], kind, "start", "--endpoints", endpoint, "--listen-addr", "%s:%d" % (host, PROXY_PORT),
+        *flags]
     process = subprocess.Popen(args, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         yield process, until("the proxy listens", lambda: socket.create_connection((host, PROXY_PORT)))
@@ -85,6 +86,20 @@ def test_client_reset_does_not_spin_the_tcp_proxy(scenario):
             accepted.close()
     expect(ticks < 4, "%d CPU ticks without any traffic" % ticks)
     print("%d CPU ticks" % ticks)
+
+
+def test_the_tcp_proxy_tries_every_address_of_a_name(scenario, tmp_path):
+    """The resolver decides the order of the addresses, so the member listens on each of them in turn."""
+    first, second = (node.host for node in scenario.unstarted(2))
+    (tmp_path / "hosts").write_text("%s member.test\n%s member.test\n" % (first, second))
+    (tmp_path / "host.conf").write_text("multi on\n")
+    script = 'cd %s && mount --bind hosts /etc/hosts && RESOLV_HOST_CONF=$PWD/host.conf exec "$@"' % tmp_path
+    prefix = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh"]
+    for host in (first, second):
+        with socket.create_server((host, CLIENT_PORT)) as member:
+            member.settimeout(30)
+            with proxy(scenario, host, "gateway", "member.test:%d" % CLIENT_PORT, prefix=prefix):
+                member.accept()[0].close()
 
 
 def test_client_reset_does_not_spin_the_grpc_proxy(scenario):

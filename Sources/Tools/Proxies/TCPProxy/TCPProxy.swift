@@ -57,22 +57,36 @@ package final class TCPProxy {
         }
         guard let (host, port) = HostPort.split(name) else { return failed("the endpoint is not of the form host:port") }
         resolver.resolve(host: host, port: port) { [weak self] response in
-            guard let self else { return }
-            do throws(SystemError) {
-                guard let address = try response.get().first else { return failed("no such host") }
-                let member = try Socket.connect(address)
-                try PendingConnect.wait(loop, member, timeout: connectTimeout) { [weak self] failure in
-                    guard let failure else { return self?.join(client, member, name) ?? () }
-                    Glibc.close(member)
-                    failed("\(failure)")
-                }
-            } catch {
-                // Running out of file descriptors locally does not mean that the member is down.
-                guard [EMFILE, ENFILE].contains(error.code) else { return failed("\(error)") }
-                routing.dropped("\(error)")
-                Glibc.close(client)
+            switch response {
+            case .success(let addresses): self?.connect(client, to: name, at: addresses[...], lastError: "no such host", failed)
+            case .failure(let error): self?.handle(client, error, failed)
             }
         }
+    }
+
+    /// A member has failed only if it cannot be reached at any of its addresses.
+    private func connect(
+        _ client: Int32, to name: String, at addresses: ArraySlice<SocketAddress>, lastError: String, _ failed: @escaping (String) -> Void
+    ) {
+        guard let address = addresses.first else { return failed(lastError) }
+        let tryNext = { [weak self] (error: String) -> Void in
+            self?.connect(client, to: name, at: addresses.dropFirst(), lastError: error, failed)
+        }
+        do throws(SystemError) {
+            let member = try Socket.connect(address)
+            try PendingConnect.wait(loop, member, timeout: connectTimeout) { [weak self] failure in
+                guard let failure else { return self?.join(client, member, name) ?? () }
+                Glibc.close(member)
+                tryNext("\(failure)")
+            }
+        } catch { handle(client, error, tryNext) }
+    }
+
+    /// Running out of file descriptors locally does not mean that the member is down.
+    private func handle(_ client: Int32, _ error: SystemError, _ failed: (String) -> Void) {
+        guard [EMFILE, ENFILE].contains(error.code) else { return failed("\(error)") }
+        routing.dropped("\(error)")
+        Glibc.close(client)
     }
 
     private func join(_ client: Int32, _ member: Int32, _ name: String) {
