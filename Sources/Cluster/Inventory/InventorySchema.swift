@@ -213,7 +213,7 @@ package enum InventorySchema {
             "requestMax", .size(64 << 10...64 << 20), default: "1536KiB", becomes: "--max-request-bytes",
             "Maximum size of a client request."),
         SettingDefinition(
-            "transactionMax", .integer(1...10_000), default: "128", becomes: "--max-txn-ops",
+            "transactionMax", .integer(1...1_000_000), default: "128", becomes: "--max-txn-ops",
             "Maximum number of operations in one transaction."),
         SettingDefinition(
             "ioThreads", .integer(1...64), becomes: "--io-threads",

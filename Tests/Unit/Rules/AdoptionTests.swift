@@ -110,6 +110,15 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(draft.remarks.last == "spec.tuning.transactionMax is 128 in f, which replaces the members' 1024 when they are migrated")
     }
 
+    @Test(arguments: ["--max-txn-ops=10240", "--auto-compaction-retention=0s", "--quota-backend-bytes -1"])
+    func `a setting that etcd's users commonly have is adopted`(_ arguments: String) throws {
+        var members = Self.three
+        for index in members.indices { members[index].process?.arguments += arguments.split(separator: " ").map(String.init) }
+        let draft = AdoptionDraft("main", members)
+        #expect(draft.refusals == [])
+        _ = try parsed(draft.text)
+    }
+
     @Test func `after migration to Covey the adopted unit is no longer used`() throws {
         let text = AdoptionDraft("main", Self.three).text
         let inventory = try InventoryDocument(parsing: text).withEngine("covey").inventory

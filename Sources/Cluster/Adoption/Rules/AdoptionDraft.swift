@@ -436,7 +436,7 @@ package struct AdoptionDraft: Sendable, Equatable {
     private mutating func compaction() -> String {
         let mode = parsed("auto-compaction-mode", as: "periodic or revision") { text in ["periodic", "revision"].first { $0 == text } }
         let retention = parsed("auto-compaction-retention", as: "a number or a duration") { text -> String? in
-            guard let count = Int64(text) else { return DurationText.parse(text).map(DurationText.format) }
+            guard let count = Int64(text) else { return DurationText.parse(text).map { $0 == 0 ? "0" : DurationText.format($0) } }
             return count == 0 || mode == "revision" ? "\(count)" : "\(count)h"
         }
         guard let retention, retention != "0" else { return "{mode: 'off'}" }

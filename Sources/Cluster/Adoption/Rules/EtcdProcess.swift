@@ -80,7 +80,7 @@ package struct EtcdProcess: Sendable, Equatable {
             let flag = word.drop { $0 == "-" }
             if let equals = flag.firstIndex(of: "=") {
                 found[String(flag[..<equals])] = String(flag[flag.index(after: equals)...])
-            } else if let next = rest.first, !next.hasPrefix("-") {
+            } else if let next = rest.first, !next.hasPrefix("-") || Int64(next) != nil {
                 found[String(flag)] = next
                 rest.removeFirst()
             } else {
