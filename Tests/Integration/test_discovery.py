@@ -86,7 +86,7 @@ def test_members_find_each_other(env, directory, registry_kind):
         lost.stop()
 
     registry.put("/_etcd/registry/three/_config/size", "3")
-    flags = ["--discovery-token", "three"] + where
+    flags = ["--discovery-token", "/three/"] + where
     first = Server(server, directory, "a", *flags)
     first.wait_line("waiting for more")
     # A member that is killed while waiting reuses its registration after a restart.

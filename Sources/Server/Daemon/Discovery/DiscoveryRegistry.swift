@@ -16,7 +16,8 @@ final class DiscoveryRegistry: Sendable {
     private let ownValue: Blob
 
     init(_ settings: ServerConfiguration.Discovery, id: String, value: String) throws(ClusterDiscovery.Failure) {
-        prefix = "/_etcd/registry/\(settings.token)"
+        // etcd treats the token as a path, so slashes at its ends do not count.
+        prefix = "/_etcd/registry/" + settings.token.split(separator: "/").joined(separator: "/")
         ownKey = Blob("\(prefix)/members/\(id)")
         ownValue = Blob(value)
         do throws(ClientError) { client = try Client(DiscoveryRegistry.configuration(settings)) } catch {
