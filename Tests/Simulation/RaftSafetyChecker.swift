@@ -25,6 +25,8 @@ struct RaftSafetyChecker {
 
     var commitIndex: LogIndex { LogIndex(committed.count) }
     var terms: Int { leaders.count }
+    /// The terms whose leader directly followed another, without a lost election in between.
+    var successions: Int { leaders.keys.count { leaders[$0 - 1] != nil } }
 
     private func fail(_ what: String) -> Never { FailureReporter.fail(what) }
 

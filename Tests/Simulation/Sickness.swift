@@ -61,9 +61,11 @@ final class SicknessChecker {
             }
             return
         }
-        let before = world.oracle.terms
+        // Over slow links, two members hand over. If a successor loses its election, a former leader returns and has to try again.
+        let count = { [self] in sickness == .slowLink ? world.oracle.successions : world.oracle.terms }
+        let before = count()
         world.schedule(at: world.plan.faultTime - 1) { [self] in
-            let changes = world.oracle.terms - before
+            let changes = count() - before
             if changes > (sickness == .slowLink ? 2 : 0) {
                 world.fail("\(changes) leader changes among members that all have a \(sickness)")
             }
