@@ -173,11 +173,13 @@ def occupied_port(site, host):
     script(host, "systemctl stop squatter.socket; systemctl stop squatter.service || true")
 
 
-@fault("AT-RISK", "unit.descriptors", "{name}: its server is running out of its 20 file descriptors")
+@fault("AT-RISK", "unit.descriptors", "{name}: its server is running out of its")
 def no_descriptors(site, host):
-    """A server has no file descriptors left"""
+    """A server is running out of file descriptors"""
     pid = host.property(UNIT, "MainPID")
-    host.run(["setpriv", "--reuid=covey", "--regid=covey", "--clear-groups", "prlimit", "--pid", pid, "--nofile=20:"])
+    # A quarter stays free, like the reserve that clients cannot take. Without it, the next Raft snapshot would end the server.
+    limit = len(host.text("ls", f"/proc/{pid}/fd").split()) * 4 // 3
+    host.run(["setpriv", "--reuid=covey", "--regid=covey", "--clear-groups", "prlimit", "--pid", pid, f"--nofile={limit}:"])
 
 
 @fault("DEGRADED", "host.differs", "will not start at boot")
