@@ -98,14 +98,15 @@ struct Operator: @unchecked Sendable {
         ]
         all += operations.flatMap { [.resume(operation: $0), .abort(operation: $0)] }
         all += CAKind.allCases.map { .rotateCA(role: $0.rawValue) }
-        for (index, name) in names.enumerated() {
+        for name in names {
             all += [
                 .rebuild(host: name), .evict(host: name), .restart(host: name), .enroll(host: name), .renewCertificates(host: name),
                 .repairCertificates(host: name), .startAgent(host: name, unit: AgentInstance.first.unit), .synchronizeClock(host: name),
-                .checkDisk(host: name), .add(host: name), .remove(hosts: [name]), .planRecovery(excluding: [name]),
+                .checkDisk(host: name), .add(host: name), .planRecovery(excluding: [name]),
             ]
-            all += names.map { .replace(host: name, with: $0) } + names[(index + 1)...].map { .remove(hosts: [name, $0]) }
+            all += names.map { .replace(host: name, with: $0) }
         }
-        return all
+        let subsets = names.reduce([[String]()]) { subsets, name in subsets + subsets.map { $0 + [name] } }
+        return all + subsets.dropFirst().map { .remove(hosts: $0) }
     }
 }
