@@ -231,11 +231,27 @@ final class ManyFaults: @unchecked Sendable {
                 continue
             }
             (commands, attempts[remedy.kind]) = (commands + 1, attempts[remedy.kind, default: 0] + 1)
+            // Nobody enrolls a compromised host without reinstalling it.
+            if let host = liar, remedy == .enroll(host: host.name) {
+                host.liar = nil
+                host.install()
+                liar = nil
+            }
             let error = await user.run(.remedy(remedy))
-            advised = error.map { user.remedies(in: "\($0)") + advised.filter { $0 != remedy && $0 == $0.kind } } ?? []
+            advised = error.map { applicableRemedies(in: "\($0)", user) + advised.filter { $0 != remedy && $0 == $0.kind } } ?? []
             await world.scheduler.sleep(.seconds(6))
         }
         world.violation("the remedies do not converge: \(reasons)")
+    }
+
+    /// A refusal offers an enrollment if a host has moved, and the inventory in effect if the file is outdated. The operator knows which.
+    private func applicableRemedies(in refusal: String, _ user: Operator) -> [Remedy] {
+        let remedies = user.remedies(in: refusal)
+        let hasCurrentAddress = world.hosts.contains { host in
+            remedies.contains(.enroll(host: host.name))
+                && user.machine.inventory.hosts.contains { $0.name == host.name && $0.address == host.address }
+        }
+        return remedies.filter { $0 != .pull || !hasCurrentAddress }
     }
 
     private func checkOutcome(_ view: ClusterView) async {
