@@ -2285,7 +2285,8 @@ def test_joins_and_restores_obey_the_release_of_the_record(env, directory):
     operator.configure(policy="{quietTime: 1s, autoReplace: on, replaceAfter: 10s}")
     operator.covey("apply")
     cluster.n1.kill()
-    operator.wait_for_status("DEGRADED", ["n2", "n3", "n4"])
+    # The spare first receives the whole binary.
+    operator.wait_for_status("DEGRADED", ["n2", "n3", "n4"], seconds=300)
     until(lambda: cluster.n2.record().operation.state == "done", "the replacement does not end")
     assert cluster.n4.release() == old
 

@@ -208,7 +208,7 @@ class Machine:
     def status(self):
         return json.loads(self.covey("status", "-o", "json", code=(0, 11, 12, 13, 14)).stdout)
 
-    def wait_for_status(self, level, voters=None):
+    def wait_for_status(self, level, voters=None, seconds=90):
         """Waits for a health level, and for exactly these members if `voters` is given. Returns the report."""
         __tracebackhide__ = True
         report = {}
@@ -217,7 +217,7 @@ class Machine:
             report.update(self.status())
             members = sorted(member["name"] for member in report["members"] if member["isMember"])
             return report["level"] == level and voters in (None, members) and not (level == "HEALTHY" and report.get("runningOperation"))
-        until(matches, "the status is not %s with voters %s" % (level, voters or "any"), lambda: json.dumps(report, indent=1))
+        until(matches, "the status is not %s with voters %s" % (level, voters or "any"), lambda: json.dumps(report, indent=1), seconds)
         return report
 
     def wait_until_healthy(self, voters=("n1", "n2", "n3")):
