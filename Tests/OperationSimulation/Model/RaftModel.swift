@@ -13,6 +13,8 @@ final class MemberDisk {
     var freeBytes: Int64 = 0
     /// A running server does not notice that.
     var hasDamagedLog = false
+    /// A restore has built it, and it has not been moved into place.
+    var isOnlyStaged = false
 
     init(cluster: RaftModel, member: UInt64, revision: Int64) { (self.cluster, self.member, self.revision) = (cluster, member, revision) }
 }

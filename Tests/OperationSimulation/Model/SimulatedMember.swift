@@ -185,8 +185,9 @@ struct SimulatedPrograms: ProgramRunner, @unchecked Sendable {
         // An earlier attempt has lost its staged data.
         world.timelines.removeAll { $0.token == token && $0.clientWrites == 0 }
         world.timelines.append(cluster)
-        try MemberDisk(cluster: cluster, member: member.id, revision: cluster.revision)
-            .write(engine: engine, member: directory + "/member", log: option("--wal-dir") ?? directory + "/member/wal", to: storage)
+        let data = MemberDisk(cluster: cluster, member: member.id, revision: cluster.revision)
+        data.isOnlyStaged = true
+        try data.write(engine: engine, member: directory + "/member", log: option("--wal-dir") ?? directory + "/member/wal", to: storage)
     }
 }
 

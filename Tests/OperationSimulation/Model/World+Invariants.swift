@@ -63,8 +63,10 @@ extension World {
         if after < planned { violation("\(operation.id) \(what), which left a tolerance of \(after) instead of \(planned)") }
     }
 
-    /// An agent never deletes data, and sets a voter's aside only as the operator has confirmed.
+    /// An agent deletes only staged data that has never been in use, and sets a voter's aside only as the operator has confirmed.
     func checkMove(of data: MemberDisk, on host: SimulatedHost, from: String, to: String?) {
+        if to == layout.member { data.isOnlyStaged = false }
+        if to == nil, data.isOnlyStaged { return }
         guard to != nil else { return violation("the data in \(from) on \(host.name) was deleted") }
         guard from == layout.member else { return }
         version += 1
