@@ -166,8 +166,12 @@ def test_a_server_says_what_it_waits_for_and_the_bundle_has_its_log(site):
 def test_a_requested_backup_does_not_wait_for_a_worker_that_has_just_hung(site):
     host = site.hosts[backup_host(site)]
     host.run(["systemctl", "kill", "--signal=STOP", WORKER])
-    assert "has not reported" in site.operator.run("covey backup now --timeout 3m", status=[4])
-    host.run(["systemctl", "kill", "--signal=CONT", WORKER])
+    try:
+        output = site.operator.run("covey backup now --timeout 3m", status=[0, 4])
+    finally:
+        host.run(["systemctl", "kill", "--signal=CONT", WORKER])
+    # The worker's silence is reported at about the time at which another host takes over.
+    expect("has not reported" in output or "another host took over" in output and ", verified" in output, "it has waited", output)
 
 
 @pytest.mark.qualify("health-faults")
