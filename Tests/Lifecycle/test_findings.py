@@ -167,11 +167,13 @@ def test_a_requested_backup_does_not_wait_for_a_worker_that_has_just_hung(site):
     host = site.hosts[backup_host(site)]
     host.run(["systemctl", "kill", "--signal=STOP", WORKER])
     try:
-        output = site.operator.run("covey backup now --timeout 3m", status=[0, 4])
+        done = site.operator.attempt("covey backup now --timeout 3m 2>&1")
     finally:
         host.run(["systemctl", "kill", "--signal=CONT", WORKER])
     # The worker's silence is reported at about the time at which another host takes over.
-    expect("has not reported" in output or "another host took over" in output and ", verified" in output, "it has waited", output)
+    outcomes = {4: ["has not reported"], 0: ["another host took over", ", verified"]}
+    expect(done.returncode in outcomes, f"it has exited with {done.returncode}", done.stdout)
+    expect(all(text in done.stdout for text in outcomes[done.returncode]), "the output does not match the exit code", done.stdout)
 
 
 @pytest.mark.qualify("health-faults")
