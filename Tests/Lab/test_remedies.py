@@ -143,14 +143,18 @@ def test_backups_continue_on_a_host_whose_agent_does_not_return_from_a_reboot(te
     expect_settled(fleet)
 
 
-@pytest.mark.parametrize("script", ["chmod -R go-rwx /var/lib/covey /etc/covey", "chown -R root:root /etc/covey"], ids=["mode", "owner"])
-def test_files_that_a_hardening_script_has_closed_are_opened(testbed, script):
+@pytest.mark.parametrize("script, findings", [
+    ("chmod -R go-rwx /var/lib/covey /etc/covey", ["may not enter /var/lib/covey.", "cannot read /etc/covey\n"]),
+    ("chown -R root:root /etc/covey", ["cannot read /etc/covey: covey apply"]),
+], ids=["mode", "owner"])
+def test_files_that_a_hardening_script_has_closed_are_opened(testbed, script, findings):
     fleet, worker = testbed.cluster, f"covey-backup@{NAME}.service"
     enable_backups(fleet)
     host = fleet.followers()[0]
     # The release may be a hard link to the package's binary, which is closed with it.
     host.run(["sh", "-c", f"systemctl stop {UNIT}; {script}"])
-    expect("cannot read /etc/covey: covey apply" in expect_first_remedy(fleet, "apply"), "status does not name the directory")
+    output = expect_first_remedy(fleet, "apply")
+    expect(all(finding in output for finding in findings), f"status does not name every closed directory:\n{output}")
     fleet.operate("apply")
     report = f"/var/lib/covey-backup/{NAME}/report.json"
     host.run(["sh", "-c", f"systemctl stop {worker}; rm -f {report}"])
